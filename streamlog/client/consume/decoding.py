@@ -87,10 +87,16 @@ def decode_records(
 
     The end-to-end checksum is checked first. Raises DataCorrupt.
     """
-    flags = batch.format_and_flags
-    if flags & CONTROL:
+    if batch.format_and_flags & CONTROL:
         return []
-    serialized = stored_records(batch, topic, decompressor)
+    records = parsed_records(batch, topic, stored_records(batch, topic, decompressor))
+    if batch.base_offset < from_offset:
+        records = [record for record in records if record.offset >= from_offset]
+    return records
+
+
+def parsed_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[ConsumerRecord]:
+    """The records of the batch's RecordSet, by way of protobuf. Raises DataCorrupt."""
     try:
         decoded = RecordSet.FromString(serialized).records
     except DecodeError as error:
@@ -98,7 +104,7 @@ def decode_records(
         raise DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS) from None
     partition, base = batch.partition, batch.base_offset
     new, kind = tuple.__new__, ConsumerRecord
-    if flags & APPEND_TIME:
+    if batch.format_and_flags & APPEND_TIME:
         stamp_ms = batch.max_timestamp_ms
         records = [
             new(
@@ -149,8 +155,6 @@ def decode_records(
             )
             for record in decoded
         ]
-    if base < from_offset:
-        records = [record for record in records if record.offset >= from_offset]
     return records
 
 

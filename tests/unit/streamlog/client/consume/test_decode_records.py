@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
 
+import pyarrow as pa
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from streamlog.client.consume.columns import decode_columns
 from streamlog.client.consume.decoding import decode_records
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.batch import APPEND_TIME, draft_of_payload, payload_crc32c
@@ -51,6 +54,30 @@ def stored(records: list[Record], *, append_time: bool) -> RecordBatch:
     return batch
 
 
+def rows(columns):
+    """As Arrow reads the buffers."""
+
+    def read(kind, length, *buffers):
+        wrapped = [None if each is None else pa.py_buffer(each) for each in buffers]
+        array = pa.Array.from_buffers(kind, length, wrapped)
+        array.validate(full=True)
+        return array.to_pylist()
+
+    names = read(pa.string(), *columns.header_names)
+    headers = tuple(zip(names, read(pa.binary(), *columns.header_values), strict=True))
+    bounds = read(pa.int32(), columns.length + 1, None, columns.header_offsets)
+    return list(
+        zip(
+            read(pa.int64(), columns.length, None, columns.offsets),
+            read(pa.int64(), columns.length, None, columns.timestamps_ms),
+            read(pa.binary(), *columns.keys),
+            read(pa.binary(), *columns.values),
+            [headers[start:end] for start, end in pairwise(bounds)],
+            strict=True,
+        )
+    )
+
+
 @pytest.mark.parametrize("append_time", [False, True])
 @given(shapes=RECORDS, dense=st.booleans(), skipped=st.integers(0, 3))
 def test_decoding_is_the_inverse_of_encoding(
@@ -79,3 +106,4 @@ def test_decoding_is_the_inverse_of_encoding(
     batch = stored(records, append_time=append_time)
     found = decode_records(batch, "t", BASE + skipped, new_decompressor())
     assert found == [record for record in expected if record.offset >= BASE + skipped]
+    assert rows(decode_columns(batch, "t", new_decompressor())) == [each[2:] for each in expected]

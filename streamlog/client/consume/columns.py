@@ -1,0 +1,93 @@
+"""From a stored batch to columns, in the memory layout of Apache Arrow.
+
+Buffers are bytes with numbers in this machine's byte order; Arrow takes them without a copy.
+
+Source: Arrow's columnar format, "Validity bitmaps" and "Variable-size Binary Layout".
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+from typing import NamedTuple
+
+import zstandard
+
+from streamlog.client.consume.decoding import corrupt, parsed_records, stored_records
+from streamlog.client.records import ConsumerRecord
+from streamlog.model.batch import CONTROL
+from streamlog.model.record_set import MalformedPayload
+from streamlog.v1.batch_pb2 import RecordBatch
+
+
+class BinaryColumn(NamedTuple):
+    """Byte strings; number i is `data[offsets[i] : offsets[i + 1]]`."""
+
+    length: int
+    validity: bytes | None
+    """A bit for each, the lowest first, 0 for null; None when nothing is null."""
+    offsets: bytes
+    """int32, `length + 1` of them."""
+    data: bytes
+
+
+class Columns(NamedTuple):
+    """The records of one batch."""
+
+    length: int
+    offsets: bytes
+    """int64."""
+    timestamps_ms: bytes
+    """int64."""
+    keys: BinaryColumn
+    values: BinaryColumn
+    header_offsets: bytes
+    """int32, `length + 1` of them: where each record's headers begin in the next two."""
+    header_names: BinaryColumn
+    """Valid UTF-8, never null."""
+    header_values: BinaryColumn
+
+
+def decode_columns(
+    batch: RecordBatch, topic: str, decompressor: zstandard.ZstdDecompressor
+) -> Columns:
+    """All records of the batch; none for a control batch.
+
+    The end-to-end checksum is checked first. Raises DataCorrupt.
+    """
+    if batch.format_and_flags & CONTROL:
+        return _columns([])
+    serialized = stored_records(batch, topic, decompressor)
+    try:
+        return _columns(parsed_records(batch, topic, serialized))
+    except OverflowError:
+        error = MalformedPayload("a record's offset or timestamp does not fit in 64 bits")
+        raise corrupt(batch, topic, error) from None
+
+
+def _columns(records: Sequence[ConsumerRecord]) -> Columns:
+    headers = [header for record in records for header in record.headers]
+    return Columns(
+        len(records),
+        array("q", [record.offset for record in records]).tobytes(),
+        array("q", [record.timestamp_ms for record in records]).tobytes(),
+        _binary([record.key for record in records]),
+        _binary([record.value for record in records]),
+        _offsets([len(record.headers) for record in records]),
+        _binary([name.encode() for name, _ in headers]),
+        _binary([value for _, value in headers]),
+    )
+
+
+def _binary(items: Sequence[bytes | None]) -> BinaryColumn:
+    validity = None
+    if None in items:
+        bits = "".join(["0" if item is None else "1" for item in reversed(items)])
+        validity = int(bits, 2).to_bytes((len(items) + 7) // 8, "little")
+    parts = [item or b"" for item in items]
+    return BinaryColumn(len(items), validity, _offsets(map(len, parts)), b"".join(parts))
+
+
+def _offsets(lengths: Iterable[int]) -> bytes:
+    return array("i", accumulate(lengths, initial=0)).tobytes()

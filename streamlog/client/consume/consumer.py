@@ -367,7 +367,7 @@ class Consumer(GroupCalls):
 
     def _check_assigned(self) -> None:
         """Before a wait without end: raises WrongUse when nothing can come."""
-        if (self._group is None or not self._group.is_member) and not self._placement.assignment:
+        if (self._group is None or not self._group.is_member) and self._placement.is_empty:
             raise WrongUse(
                 "the consumer would wait for ever: nothing is assigned to it; call assign, or"
                 " name a group and topics when you make it"

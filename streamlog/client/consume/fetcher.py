@@ -108,6 +108,11 @@ class Fetcher:
         """Those that are fetched, or paused."""
         return list(self._states)
 
+    @property
+    def is_empty(self) -> bool:
+        """No partition is fetched, or paused."""
+        return not self._states
+
     def state_of(self, pair: TopicPartition) -> PartitionFetch | None:
         """Where the partition is read, if it is."""
         return self._states.get(pair)

@@ -86,6 +86,11 @@ class Placement:
         """Partitions that are read or will be."""
         return [*self.fetcher.partitions, *self._wanted]
 
+    @property
+    def is_empty(self) -> bool:
+        """Nothing is assigned."""
+        return self.fetcher.is_empty and not self._wanted
+
     def without_position(self) -> Start:
         """Where to begin what has no position. Raises PositionUnknown."""
         if self._policies.no_position == "error":
@@ -109,16 +114,16 @@ class Placement:
                 f"start is {start!r}; allowed are {', '.join(map(repr, allowed))}, an offset, a"
                 " timedelta and a datetime"
             )
-        fetched = self.fetcher.partitions
-        for pair in fetched:
+        assigned = dict.fromkeys(pairs)
+        for pair in self.fetcher.partitions:
             is_gone = self.fetcher.is_gone(pair)
-            if is_gone or pair not in pairs:
+            if is_gone or pair not in assigned:
                 self.remove(pair)
             self._is_outdated |= is_gone
         known = dict.fromkeys(self.fetcher.partitions)
         self._wanted = {pair: start for pair in pairs if pair not in known}
         self._lost.clear()
-        self._paused = {pair: None for pair in self._paused if pair in pairs}
+        self._paused = {pair: None for pair in self._paused if pair in assigned}
         self.fetcher.wake()
 
     # What a group gives and takes.

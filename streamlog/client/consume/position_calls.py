@@ -88,10 +88,7 @@ class PositionCalls:
         Args:
             times_ms: Unix milliseconds or a datetime with a time zone, by partition.
         """
-        by_time: dict[int, list[TopicPartition]] = {}
-        for pair, time in by_partition("times_ms", times_ms).items():
-            by_time.setdefault(milliseconds("time", time), []).append(pair)
-        for time_ms, pairs in by_time.items():
+        for time_ms, pairs in _by_time(by_partition("times_ms", times_ms)).items():
             await self._seek_all(pairs, time_ms)
 
     async def _seek_all(self, partitions: Sequence[Partitions], to: Position) -> None:
@@ -141,10 +138,11 @@ class PositionCalls:
     ) -> dict[TopicPartition, OffsetAtTime]:
         """First offsets with these timestamps or later ones; `times_ms` as at `seek_to_time`."""
         self._enter()
+        times = by_partition("times_ms", times_ms)
         found: dict[TopicPartition, OffsetAtTime] = {}
-        for pair, time in by_partition("times_ms", times_ms).items():
-            found |= await self._placement.offsets([pair], milliseconds("time", time))
-        return found
+        for time_ms, pairs in _by_time(times).items():
+            found |= await self._placement.offsets(pairs, time_ms)
+        return {pair: found[pair] for pair in times}
 
     def pause(self, *partitions: Partitions) -> None:
         """Hand out nothing of these until `resume`."""
@@ -167,3 +165,11 @@ class PositionCalls:
         self._home.check()
         if self._closed:
             raise closed("consumer")
+
+
+def _by_time(times: Mapping[TopicPartition, TimeMs]) -> dict[int, list[TopicPartition]]:
+    """Partitions by Unix milliseconds: those of one time share their requests."""
+    by_time: dict[int, list[TopicPartition]] = {}
+    for pair, time in times.items():
+        by_time.setdefault(milliseconds("time", time), []).append(pair)
+    return by_time

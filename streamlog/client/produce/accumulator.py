@@ -1,7 +1,11 @@
 """Open batches and the memory that unacknowledged records take.
 
 Memory is taken from `buffer_bytes` in steps while a batch grows and given back when it is
-resolved, so that a record costs one comparison and the bound still holds.
+resolved, so that a record costs one comparison and the bound still holds. Steps begin small and
+double, so that thousands of partitions can have an open batch each.
+
+A batch costs the nodes about as much as a thousand records. So one that has lingered, or whose
+memory is wanted, is not sealed but overdue: it goes on filling until the sender can send it.
 
 Invariant: the sum of `reserved_bytes` over all unresolved batches, and of what was taken with
 `take`, is `reserved_bytes` here. It exceeds `buffer_bytes` only by what batches reserve ahead for
@@ -13,6 +17,7 @@ was reserved: one is not refused for its neighbours' size.
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -22,7 +27,9 @@ from streamlog.client.produce.record_encoder import timestamp_field
 from streamlog.client.transport import Clock
 from streamlog.model.errors import RESOURCE_EXHAUSTED
 
-RESERVATION_STEP_BYTES: Final = 16 * 1024
+STEP_BYTES_MIN: Final = 1024
+"""Also about what the objects of a batch take, however few records it has."""
+STEP_BYTES_MAX: Final = 16 * 1024
 
 
 class Accumulator:
@@ -36,23 +43,23 @@ class Accumulator:
         batch_bytes: int,
         buffer_bytes: int,
         on_sealed: Callable[[PartitionQueue], None],
+        on_overdue: Callable[[PartitionQueue], None],
     ) -> None:
         self.batch_bytes = batch_bytes
         self.buffer_bytes = buffer_bytes
         self.reserved_bytes = 0
         self.since_ms: float | None = None
         """While records move into batches that were taken before: since when they waited."""
-        self._clock = clock
+        self.clock = clock
         self._linger_ms = linger_ms
         self._on_sealed = on_sealed
-        self._open: dict[PartitionQueue, None] = {}
+        self._on_overdue = on_overdue
+        self._lingering: OrderedDict[PartitionQueue, None] = OrderedDict()
         """Partitions with an open batch that lingers, oldest first."""
-        self._overdue: dict[PartitionQueue, None] = {}
-        """Those whose batch has lingered, but could not be sent yet: it goes on filling."""
         self._unresolved: dict[Batch, None] = {}
         self._linger: asyncio.Handle | None = None
         self._room: asyncio.Future[None] | None = None
-        self._wanted_bytes = RESERVATION_STEP_BYTES
+        self._wanted_bytes = STEP_BYTES_MAX
         """What the next reservation needs; more after a large record did not fit."""
 
     def open(self, queue: PartitionQueue, timestamp_ms: int | None) -> Batch:
@@ -60,16 +67,15 @@ class Accumulator:
 
         Raises BufferFull.
         """
-        now_ms = self._clock.wall_ms()
+        now_ms = self.clock.wall_ms()
         first_ms = now_ms if timestamp_ms is None else timestamp_ms
-        since_ms = self._clock.monotonic_ms() if self.since_ms is None else self.since_ms
+        since_ms = self.clock.monotonic_ms() if self.since_ms is None else self.since_ms
         batch = Batch(queue, since_ms, first_ms)
         batch.default_timestamp_ms = now_ms
         batch.default_tail = timestamp_field(now_ms - first_ms)
-        self._reserve(batch, min(RESERVATION_STEP_BYTES, self._full_bytes(queue)))
-        batch.limit_bytes = batch.reserved_bytes
+        self._reserve(batch, min(STEP_BYTES_MIN, self._full_bytes(queue)))
         queue.open_batch = batch
-        self._open[queue] = None
+        self._lingering[queue] = None
         self._unresolved[batch] = None
         if self._linger is None:
             self._schedule(self._linger_ms)
@@ -84,27 +90,25 @@ class Accumulator:
         full_bytes = self._full_bytes(batch.queue)
         needed_bytes = step_bytes = size_bytes - batch.reserved_bytes
         if size_bytes <= full_bytes:
-            step_bytes = max(RESERVATION_STEP_BYTES, needed_bytes)
+            step_bytes = max(min(batch.reserved_bytes, STEP_BYTES_MAX), needed_bytes)
             step_bytes = min(step_bytes, full_bytes - batch.reserved_bytes)
-        elif batch.records:
+        elif batch.count:
             return False
         step_bytes = max(needed_bytes, min(step_bytes, self.buffer_bytes - batch.reserved_bytes))
         self._reserve(batch, step_bytes)
-        batch.limit_bytes = batch.reserved_bytes
         return True
 
     def seal(self, queue: PartitionQueue) -> None:
         """No more records for the open batch; it waits to be sent."""
         batch = queue.open_batch
         queue.open_batch = None
-        self._open.pop(queue, None)
-        self._overdue.pop(queue, None)
+        queue.overdue = False
+        self._lingering.pop(queue, None)
         if batch is None:
             return
-        if not batch.records:  # opened, but the record did not get in
+        if not batch.count:  # opened, but the record did not get in
             self.release(batch)
             return
-        batch.count = len(batch.records)
         queue.waiting.append(batch)
         self._on_sealed(queue)
 
@@ -118,15 +122,9 @@ class Accumulator:
 
     def seal_all(self) -> None:
         """Seal every open batch."""
-        for queue in (*self._overdue, *self._open):
-            self.seal(queue)
-
-    def seal_overdue(self, queue: PartitionQueue) -> bool:
-        """Seal the partition's batch if it has lingered and can be sent now; whether it was."""
-        if queue not in self._overdue or queue.is_busy:
-            return False
-        self.seal(queue)
-        return True
+        for batch in self.unresolved():
+            if batch is batch.queue.open_batch:
+                self.seal(batch.queue)
 
     def unresolved(self) -> list[Batch]:
         """Batches that are not acknowledged or given up, oldest first."""
@@ -172,26 +170,27 @@ class Accumulator:
 
     def _reserve(self, batch: Batch, step_bytes: int) -> None:
         # Sealing a batch without records gives its memory back: the next one takes it again.
-        wanted_bytes = step_bytes if batch.records else step_bytes + batch.reserved_bytes
+        wanted_bytes = step_bytes if batch.count else step_bytes + batch.reserved_bytes
         self._check_room(step_bytes, wanted_bytes)
         self.reserved_bytes += step_bytes
         batch.reserved_bytes += step_bytes
 
     def _check_room(self, step_bytes: int, wanted_bytes: int) -> None:
-        """`wanted_bytes`: what the next try will take, after all that is open was sealed."""
+        """`wanted_bytes`: what the next try will take, after all that is open was sent."""
         if self.reserved_bytes + step_bytes > self.buffer_bytes and self.since_ms is None:
             if wanted_bytes > self.buffer_bytes:
                 message = f"a record of {wanted_bytes} bytes; buffer_bytes is {self.buffer_bytes}"
                 raise ValueError(message)
-            self.seal_all()  # what is full of open batches must be sent
-            self._wanted_bytes = max(wanted_bytes, RESERVATION_STEP_BYTES)
+            while self._lingering:  # what is full of open batches must be sent
+                self._end_linger(next(iter(self._lingering)))
+            self._wanted_bytes = max(wanted_bytes, STEP_BYTES_MAX)
             raise BufferFull(
                 f"{self.reserved_bytes} bytes of records are not acknowledged yet; "
                 f"buffer_bytes is {self.buffer_bytes}",
                 code=RESOURCE_EXHAUSTED,
                 retriable=True,
             )
-        self._wanted_bytes = RESERVATION_STEP_BYTES
+        self._wanted_bytes = STEP_BYTES_MAX
 
     def _schedule(self, delay_ms: float) -> None:
         loop = asyncio.get_running_loop()
@@ -201,20 +200,21 @@ class Accumulator:
             self._linger = loop.call_later(delay_ms / 1000, self._on_linger)
 
     def _on_linger(self) -> None:
-        """Seal what lingered long enough, and at once what will have within a millisecond.
-
-        While a partition has as many batches under way as it may, its open batch goes on filling:
-        under load batches grow instead of queueing.
-        """
+        """End the wait of what lingered long enough, or will have within a millisecond."""
         self._linger = None
-        due_ms = self._clock.monotonic_ms() - self._linger_ms + 1.0
-        for queue in list(self._open):
+        due_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
+        while self._lingering:
+            queue = next(iter(self._lingering))
             batch = queue.open_batch
             if batch is not None and batch.created_ms > due_ms:
                 self._schedule(batch.created_ms - due_ms + 1.0)
                 return
-            if queue.is_busy:
-                del self._open[queue]
-                self._overdue[queue] = None
-            else:
-                self.seal(queue)
+            self._end_linger(queue)
+
+    def _end_linger(self, queue: PartitionQueue) -> None:
+        if queue.open_batch is None or not queue.open_batch.count:
+            self.seal(queue)
+            return
+        del self._lingering[queue]
+        queue.overdue = True
+        self._on_overdue(queue)

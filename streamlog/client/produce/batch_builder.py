@@ -1,6 +1,6 @@
-"""From a list of encoded records to the bytes that are sent.
+"""From encoded records to the bytes that are sent.
 
-Two steps, because they happen at different times: the payload (join, compress) can be made as
+Two steps, because they happen at different times: the payload (compression) can be made as
 soon as a batch is full, on another thread if the compressor likes; the frame around it needs
 the producer's identity and sequence, which are known only when it is sent.
 """
@@ -48,7 +48,7 @@ def add_record(
 
     Raises TypeError, ValueError.
     """
-    index = len(batch.records)
+    index = batch.count
     stamp_ms = batch.default_timestamp_ms
     if record.timestamp_ms is not None:
         stamp_ms = check_timestamp(record.timestamp_ms)
@@ -60,9 +60,10 @@ def add_record(
         headers = [*headers, *header_pairs(record.headers)]
     offset_field = (headers_fields(headers) if headers else b"") + OFFSET_FIELDS[index]
     try:
-        batch.records.append(encode_record(record.key, record.value, tail, offset_field))
+        batch.content += encode_record(record.key, record.value, tail, offset_field)
     except TypeError:
         raise wrong_type(record.key, record.value) from None
+    batch.count += 1
 
 
 @runtime_checkable
@@ -96,7 +97,7 @@ class ZstdCompressor:
 
 
 class BatchBuilder:
-    """Makes payloads and frames; one of a producer.
+    """Makes payloads; one of a producer.
 
     What a compressor fails on is sent as it is.
     """
@@ -106,8 +107,8 @@ class BatchBuilder:
 
     def prepare(self, batch: Batch) -> Awaitable[bytes] | None:
         """Make the payload, or return what to await with `finish`."""
-        content = b"".join(batch.records)
-        batch.records = []
+        content = bytes(batch.content)
+        batch.content.clear()
         batch.content_bytes = len(content)
         compressed: bytes | Awaitable[bytes] = content
         if self._compressor is not None and len(content) >= COMPRESS_FROM_BYTES:
@@ -145,38 +146,38 @@ class BatchBuilder:
         batch.codec = CODEC_ZSTD if smaller else CODEC_NONE
         batch.preparing = False
 
-    def frame(self, batch: Batch, routing_epoch: int) -> bytes:
-        """The RecordBatch with the fields that a producer fills in."""
-        payload = batch.payload
-        assert payload is not None
-        queue = batch.queue
-        flags = FORMAT_VERSION | batch.codec << CODEC_SHIFT
-        header = RecordBatch(
-            partition=queue.partition,
-            last_offset_delta=batch.count - 1,
-            record_count=batch.count,
-            first_timestamp_ms=batch.first_timestamp_ms,
-            max_timestamp_ms=batch.max_timestamp_ms,
-            routing_epoch=routing_epoch,
-            uncompressed_bytes=batch.content_bytes,
-        )
-        if queue.identity is not None:
-            flags |= HAS_PRODUCER
-            header.producer_id, header.producer_epoch = queue.identity
-            header.base_sequence = batch.base_sequence
-        header.format_and_flags = flags
-        header.payload_crc32c = payload_crc32c(header, payload)
-        return b"".join(
-            (header.SerializeToString(), _PAYLOAD_TAG, length_prefix(len(payload)), payload)
-        )
+
+def frame_header(batch: Batch, routing_epoch: int) -> bytes:
+    """The RecordBatch with the fields that a producer fills in, up to the bytes of the payload."""
+    payload = batch.payload
+    assert payload is not None
+    queue = batch.queue
+    flags = FORMAT_VERSION | batch.codec << CODEC_SHIFT
+    header = RecordBatch(
+        partition=queue.partition,
+        last_offset_delta=batch.count - 1,
+        record_count=batch.count,
+        first_timestamp_ms=batch.first_timestamp_ms,
+        max_timestamp_ms=batch.max_timestamp_ms,
+        routing_epoch=routing_epoch,
+        uncompressed_bytes=batch.content_bytes,
+    )
+    if queue.identity is not None:
+        flags |= HAS_PRODUCER
+        header.producer_id, header.producer_epoch = queue.identity
+        header.base_sequence = batch.base_sequence
+    header.format_and_flags = flags
+    header.payload_crc32c = payload_crc32c(header, payload)
+    return header.SerializeToString() + _PAYLOAD_TAG + length_prefix(len(payload))
 
 
 def entry_parts(batch: Batch, request_id: int) -> tuple[bytes, bytes]:
-    """A ProduceEntry inside a ProduceRequest: what stands before the frame, and the frame."""
-    frame = batch.frame
-    assert frame is not None
+    """A ProduceEntry inside a ProduceRequest: what stands before the payload, and the payload."""
+    header, payload = batch.frame_header, batch.payload
+    assert header is not None
+    assert payload is not None
     fields = b"\x08" + length_prefix(request_id) + b"\x10" + length_prefix(batch.queue.topic_id)
     if batch.expected_end_offset is not None:
         fields += b"\x18" + length_prefix(batch.expected_end_offset)
-    fields += b"\x22" + length_prefix(len(frame))
-    return _ENTRY_TAG + length_prefix(len(fields) + len(frame)) + fields, frame
+    fields += b"\x22" + length_prefix(len(header) + len(payload)) + header
+    return _ENTRY_TAG + length_prefix(len(fields) + len(payload)) + fields, payload

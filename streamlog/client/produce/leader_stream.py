@@ -10,6 +10,7 @@ the loss of its stream; after a loss nobody knows what the leader did with it.
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, Protocol
@@ -22,7 +23,8 @@ from streamlog.client.tasks import Tasks
 from streamlog.client.transport import ClientStream, TransportError
 from streamlog.v1.log_service_pb2 import ProduceResponse, ProduceResult
 
-ENTRIES_MAX: Final = 1_000
+UNANSWERED_BATCHES_MAX: Final = 64
+"""At one leader. More would only queue there; here they go on filling while they wait."""
 MESSAGE_BYTES_WANTED: Final = 1024 * 1024
 """A message is closed at this size, so that results of its first batches do not wait for all."""
 ENTRY_OVERHEAD_BYTES: Final = 64
@@ -64,6 +66,14 @@ class _OpenStream:
         self.unanswered_bytes = 0
         self.lost = False
 
+    @property
+    def has_room(self) -> bool:
+        """One more batch may be sent."""
+        return (
+            len(self.unanswered) < UNANSWERED_BATCHES_MAX
+            and self.unanswered_bytes < self.limits.produce_inflight_bytes_max
+        )
+
 
 class LeaderStream:
     """The producer's way to one leader."""
@@ -72,7 +82,7 @@ class LeaderStream:
         self.address = connection.address
         self._connection = connection
         self._owner = owner
-        self._ready: dict[PartitionQueue, None] = {}
+        self._ready: OrderedDict[PartitionQueue, None] = OrderedDict()
         self._wake = asyncio.Event()
         self._open: _OpenStream | None = None
         self._next_request_id = 1
@@ -84,11 +94,17 @@ class LeaderStream:
         self._ready[queue] = None
         self._wake.set()
 
+    @property
+    def has_backlog(self) -> bool:
+        """One more batch would have to wait for the answers to others."""
+        unanswered = 0 if self._open is None else len(self._open.unanswered)
+        return unanswered + len(self._ready) >= UNANSWERED_BATCHES_MAX
+
     def take_unsent(self) -> list[PartitionQueue]:
         """Take back the partitions that wait for a stream to this leader; none when it is open."""
         if self._open is not None:
             return []
-        queues, self._ready = list(self._ready), {}
+        queues, self._ready = list(self._ready), OrderedDict()
         return queues
 
     def oldest_sent_ms(self) -> float | None:
@@ -137,8 +153,7 @@ class LeaderStream:
             limits = await self._connection.ready()
             call = await self._connection.stream(LOG_SERVICE + "Produce")
         except ClientError as error:
-            queues, self._ready = list(self._ready), {}
-            self._owner.on_unreachable(queues, error)
+            self._owner.on_unreachable(self.take_unsent(), error)
             return None
         stream = self._open = _OpenStream(call, limits)
         self._tasks.start(self._receive_loop(stream))
@@ -150,28 +165,24 @@ class LeaderStream:
         messages: list[bytes] = []
         parts: list[bytes] = []
         size_bytes = 0
-        entries = 0
         wanted_bytes = min(MESSAGE_BYTES_WANTED, stream.limits.message_bytes_max // 2)
-        while self._ready and entries < ENTRIES_MAX and size_bytes < wanted_bytes:
-            if stream.unanswered_bytes >= stream.limits.produce_inflight_bytes_max:
-                break
-            queue = next(iter(self._ready))
-            del self._ready[queue]
+        while self._ready and stream.has_room and size_bytes < wanted_bytes:
+            queue, _ = self._ready.popitem(last=False)
             batch = self._owner.next_batch(queue, self, stream.limits)
             if batch is None:
                 continue
-            self._ready[queue] = None  # to the end of the line
+            if queue.waiting or queue.overdue:
+                self._ready[queue] = None  # to the end of the line
             request_id = self._next_request_id
             self._next_request_id += 1
-            head, frame = entry_parts(batch, request_id)
-            if parts and size_bytes + len(frame) > stream.limits.message_bytes_max:
+            head, payload = entry_parts(batch, request_id)
+            if parts and size_bytes + len(head) + len(payload) > stream.limits.message_bytes_max:
                 messages.append(b"".join(parts))
                 parts.clear()
-            parts += (head, frame)
-            size_bytes += len(head) + len(frame)
-            entries += 1
+            parts += (head, payload)
+            size_bytes += len(head) + len(payload)
             stream.unanswered[request_id] = batch
-            stream.unanswered_bytes += len(frame)
+            stream.unanswered_bytes += len(payload)
         return [*messages, b"".join(parts)] if parts else []
 
     # Receiving -----------------------------------------------------------------------------
@@ -184,7 +195,7 @@ class LeaderStream:
         for result in response.results:
             batch = stream.unanswered.pop(result.request_id, None)
             if batch is not None:
-                stream.unanswered_bytes -= len(batch.frame or b"")
+                stream.unanswered_bytes -= len(batch.payload or b"")
                 self._owner.on_result(batch, result)
         if self._ready:
             self._wake.set()

@@ -71,10 +71,11 @@ class Batch:
     default_timestamp_ms: int = field(init=False)
     """Of records that bring none of their own; `default_tail` is its field."""
     default_tail: bytes = b""
-    records: list[bytes] = field(default_factory=list)
+    content: bytearray = field(default_factory=bytearray)
+    """The serialized RecordSet of `count` records, until the payload is made of it."""
     count: int = 0
     content_bytes: int = 0
-    limit_bytes: int = 0
+    """The size that it had then."""
     reserved_bytes: int = 0
     deliveries: list[tuple[int, int, Delivery]] | None = None
     all_told: bool = False
@@ -84,7 +85,8 @@ class Batch:
     payload: bytes | None = None
     codec: int = 0
     preparing: bool = False
-    frame: bytes | None = None
+    frame_header: bytes | None = None
+    """What stands before the payload in the serialized RecordBatch."""
     base_sequence: int = UNBOUND
     attempts: int = 0
     identity_resets: int = 0
@@ -113,6 +115,8 @@ class PartitionQueue:
     identity: ProducerIdentity | None = None
     next_sequence: int = 0
     open_batch: Batch | None = None
+    overdue: bool = False
+    """The open batch lingers no longer, but could not be sent yet: it goes on filling."""
     waiting: deque[Batch] = field(default_factory=deque)
     in_flight: deque[Batch] = field(default_factory=deque)
     outstanding: int = 0
@@ -135,9 +139,9 @@ class PartitionQueue:
         )
 
     @property
-    def is_busy(self) -> bool:
-        """As many batches are under way, or wait to be, as may be in flight."""
-        return len(self.in_flight) + len(self.waiting) >= self.max_in_flight
+    def may_seal(self) -> bool:
+        """The open batch is overdue, and no other batch of the partition is in its way."""
+        return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
     def take_next(self, now_ms: float) -> Batch:
         """Move the next batch into flight, binding its sequence."""
@@ -145,7 +149,7 @@ class PartitionQueue:
         if self.idempotent and batch.base_sequence == UNBOUND:
             batch.base_sequence = self.next_sequence
             self.next_sequence = (self.next_sequence + batch.count) % SEQUENCE_MODULUS
-            batch.frame = None
+            batch.frame_header = None
         batch.attempts += 1
         batch.last_error = None
         batch.sent_ms = now_ms
@@ -208,7 +212,7 @@ class PartitionQueue:
                 continue
             batch.queue = self
             batch.base_sequence = UNBOUND
-            batch.frame = None
+            batch.frame_header = None
             moved.append(batch)
         old.waiting.clear()
         self.waiting.extendleft(reversed(moved))
@@ -226,7 +230,7 @@ class PartitionQueue:
             self.next_sequence = order[keep].base_sequence
             for batch in order[keep:]:
                 batch.base_sequence = UNBOUND
-                batch.frame = None
+                batch.frame_header = None
 
     def _continue_under_new_identity(self, order: list[Batch]) -> list[tuple[Batch, ClientError]]:
         """If the first unresolved batch met a gap, begin a new identity for this partition."""
@@ -244,7 +248,7 @@ class PartitionQueue:
                 lost.append((batch, self._sequence_broken(batch)))
             else:
                 batch.base_sequence = UNBOUND
-                batch.frame = None
+                batch.frame_header = None
         self.identity = None
         self.next_sequence = 0
         lost_batches = {id(batch) for batch, _ in lost}

@@ -177,6 +177,7 @@ class Producer:
             batch_bytes=batch_bytes,
             buffer_bytes=buffer_bytes,
             on_sealed=self._on_sealed,
+            on_overdue=self._sender.pump,
         )
         self._sender.accumulator = self._accumulator
         self._topics = TopicWriters(
@@ -467,12 +468,11 @@ class Producer:
                 add_record(batch, self._parts(record), common)
             except Exception as error:
                 raise name_record(error, f"record {index}; none was taken") from error.__cause__
-        batch.count = len(records)
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
         deliver = partial(_deliver, future)
         batch.deliveries = [(0, batch.first_timestamp_ms, deliver)]
         batch.all_told = True
-        size_bytes = sum(map(len, batch.records))
+        size_bytes = len(batch.content)
         if size_bytes > BATCH_CONTENT_BYTES_MAX:
             raise too_large(len(records), size_bytes)
 
@@ -534,7 +534,7 @@ class Producer:
         """Records that were taken and neither acknowledged nor given up; costs a little for each
         batch."""
         batches = self._accumulator.unresolved()
-        in_batches = sum(batch.count or len(batch.records) for batch in batches)
+        in_batches = sum(batch.count for batch in batches)
         return in_batches + self._topics.waiting_records
 
     @property

@@ -1,7 +1,7 @@
 """One record as protobuf bytes, at a tenth of a microsecond.
 
-A producer encodes each record as it is sent, so that a batch is a list of byte strings that one
-`join` turns into a serialized RecordSet, and so that its size is known exactly. Going through
+A producer encodes each record as it is sent, so that a batch is a serialized RecordSet at any
+time, and so that its size is known exactly. Going through
 generated classes costs two to four times as much (measured: 0.25-0.55 against 0.15 us).
 
 The encoding is `streamlog.v1.Record` inside field 1 of `RecordSet`, fields in order, zeros left

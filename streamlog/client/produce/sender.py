@@ -27,7 +27,7 @@ from streamlog.client.errors import (
     rejected,
 )
 from streamlog.client.produce.accumulator import Accumulator
-from streamlog.client.produce.batch_builder import BatchBuilder
+from streamlog.client.produce.batch_builder import BatchBuilder, frame_header
 from streamlog.client.produce.leader_stream import LeaderStream
 from streamlog.client.produce.partition_queue import (
     UNBOUND,
@@ -151,8 +151,9 @@ class Sender:
 
     def pump(self, queue: PartitionQueue) -> None:
         """Hand the partition to its leader's stream, if it has something that may be sent."""
-        if self.accumulator.seal_overdue(queue):
-            return  # which came back here by way of `on_sealed`
+        if queue.may_seal:
+            self._send_overdue(queue)
+            return
         if queue.successor is not None:
             self._pass_on(queue, queue.successor)
             return
@@ -176,6 +177,19 @@ class Sender:
             )
         stream.submit(queue)
 
+    def _send_overdue(self, queue: PartitionQueue) -> None:
+        """Seal the open batch now, or when its turn comes at a leader that has enough to do."""
+        address = self._metadata.leader_address(queue.topic_id, queue.partition)
+        stream = self._streams.get(address or "")
+        if stream is not None and stream.has_backlog:
+            stream.submit(queue)
+        else:
+            self.accumulator.seal(queue)
+
+    def _seal_overdue(self, queue: PartitionQueue) -> None:
+        if queue.may_seal:
+            self.accumulator.seal(queue)
+
     # From the streams ------------------------------------------------------------------------
 
     def next_batch(
@@ -189,6 +203,7 @@ class Sender:
         limit_bytes = limits.batch_bytes_max
         if view is not None and view.batch_bytes_max:
             limit_bytes = min(limit_bytes, view.batch_bytes_max)
+        self._seal_overdue(queue)
         while queue.may_send:
             if self._policy.idempotent and queue.identity is None:
                 self.pump(queue)
@@ -211,12 +226,12 @@ class Sender:
                 )
                 metadata = {"batch_bytes": str(size_bytes), "max_batch_bytes": str(limit_bytes)}
                 self._resolve(batch, error=rejected(Reason.BATCH_TOO_LARGE, message, metadata))
-                self.accumulator.seal_overdue(queue)
+                self._seal_overdue(queue)
                 continue
             queue.take_next(self._clock.monotonic_ms())
             self.sent_bytes += size_bytes
-            if batch.frame is None:
-                batch.frame = self._builder.frame(batch, view.routing_epoch if view else 0)
+            if batch.frame_header is None:
+                batch.frame_header = frame_header(batch, view.routing_epoch if view else 0)
             return batch
         return None
 
@@ -251,6 +266,7 @@ class Sender:
     def on_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
         """The leader could not be reached; nothing was sent."""
         for queue in queues:
+            self._seal_overdue(queue)
             if queue.waiting:
                 queue.waiting[0].last_error = error
                 self._block(queue, error)
@@ -489,7 +505,7 @@ class Sender:
         for waiter in batch.waiters or ():
             waiter()
         batch.waiters = batch.deliveries = None
-        batch.records = []
+        batch.content.clear()
 
 
 def _replaced(queue: PartitionQueue) -> TopicUnknown:

@@ -1,6 +1,6 @@
 """The hot path: one record into its partition's open batch.
 
-A record costs an encoding (one formatting of bytes), a list append and a few comparisons; no
+A record costs an encoding (one formatting of bytes), an append and a few comparisons; no
 future, no task, no lock, unless the caller asks to be told about it. Everything else happens a
 batch at a time.
 """
@@ -124,8 +124,7 @@ class TopicWriter:
             value: None is a tombstone.
             key: Chooses the partition; None spreads records batch by batch.
             timestamp_ms: Unix milliseconds, -2^62 + 1 to 2^62 - 1, or a datetime with a time zone;
-                default: when the batch was opened, which is at most `linger_ms` ago while the event
-                loop runs.
+                default: now, or at most `linger_ms` ago while the event loop runs.
             headers: Names and values, at most 255: pairs, or a dict.
             partition: Instead of the key's.
             on_delivery: Called once with the metadata or the error. Without it, errors are
@@ -170,8 +169,9 @@ class TopicWriter:
                     raise self.closed_error
                 self._home.check()
                 batch = self._accumulator.open(queue, timestamp_ms)
-            records = batch.records
-            index = len(records)
+            elif queue.overdue and timestamp_ms is None:
+                timestamp_ms = self._accumulator.clock.wall_ms()
+            index = batch.count
             if index == RECORDS_MAX:
                 self._accumulator.seal(queue)
                 continue
@@ -203,8 +203,8 @@ class TopicWriter:
                     encoded = encode_record(key, value, tail, offset_part)
             except TypeError:
                 raise wrong_type(key, value) from None
-            size_bytes = batch.content_bytes + len(encoded)
-            if size_bytes > batch.limit_bytes:
+            size_bytes = len(batch.content) + len(encoded)
+            if size_bytes > batch.reserved_bytes:
                 if len(encoded) > BATCH_CONTENT_BYTES_MAX:
                     raise too_large(1, len(encoded))
                 if not self._accumulator.extend(batch, size_bytes):
@@ -220,8 +220,8 @@ class TopicWriter:
             if batch.deliveries is None:
                 batch.deliveries = []
             batch.deliveries.append((index, stamp_ms, on_delivery))
-        batch.content_bytes = size_bytes
-        records.append(encoded)
+        batch.content += encoded
+        batch.count = index + 1
         if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() costs a call a record
             batch.max_timestamp_ms = stamp_ms
 

@@ -124,7 +124,7 @@ class TopicWriters:
         if writer is None:
             return
         batch = queue.waiting[-1]
-        writer.batch_sealed(queue, batch.content_bytes, self._clock.monotonic_ms())
+        writer.batch_sealed(queue, len(batch.content), self._clock.monotonic_ms())
         if queue.topic in self._warned:
             return
         stamp_ms = batch.max_timestamp_ms

@@ -76,6 +76,7 @@ if TYPE_CHECKING:
         ReplicaCopy,
     )
     from streamlog.client.reading import Reading, ReadingProgress
+    from streamlog.client.splits import Split
 
 __all__ = [
     "Admin",
@@ -136,6 +137,7 @@ __all__ = [
     "ReplicaCopy",
     "ReplicaDescription",
     "SequenceBroken",
+    "Split",
     "TopicDescription",
     "TopicExists",
     "TopicListing",
@@ -152,6 +154,7 @@ _LOADED_LATE: Final = (
     "operate.admin",
     "operate.group_views",
     "operate.operations",
+    "splits",
     "reading",
     "client",
 )

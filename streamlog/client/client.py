@@ -24,7 +24,8 @@ from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
-from streamlog.client.reading import Place, Reading, what_to_read
+from streamlog.client.reading import Place, Range, Reading, what_to_read
+from streamlog.client.splits import Split, checked_splits
 from streamlog.client.transport import Environment
 
 MadeT = TypeVar("MadeT", Producer, Consumer, Admin)
@@ -99,11 +100,28 @@ class Client:
 
         Raises TypeError, ValueError; the iteration raises ClientError.
         """
+        wanted = what_to_read(topics, pattern, partitions, start, end)
+        return self._reading(wanted, {"below_start": "earliest", **options})
+
+    def read_splits(self, splits: Split | Iterable[Split], **options: Any) -> Reading:
+        """Read one or several `splits` that `Reading.splits` made, in any process; `options` as of
+        `read`.
+
+        Raises TypeError, ValueError. The iteration raises ClientError: OffsetOutOfRange when
+        records of a split were deleted since, TopicUnknown when its topic was.
+        """
+        return self._reading(checked_splits(splits), options)
+
+    def _reading(self, wanted: Range | list[Split], options: dict[str, Any]) -> Reading:
         if "group" in options:
             raise ValueError("a reading has no group, and commits nothing; make a consumer instead")
-        wanted = what_to_read(topics, pattern, partitions, start, end)
-        options = {"below_start": "earliest", **options}
-        return Reading(wanted, lambda: self.consumer(**options), self.admin, self._clock)
+        return Reading(
+            wanted,
+            lambda: self.consumer(**options),
+            self.admin,
+            self._clock,
+            deserializes=any(options.get(f"{part}_deserializer") for part in ("key", "value")),
+        )
 
     def _make(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
         if self._closed:

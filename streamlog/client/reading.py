@@ -15,25 +15,34 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from streamlog.client.arguments import (
+    OFFSET_MAX,
     check_range,
     check_text,
     milliseconds,
     partition_number,
     several,
     topic_name,
+    whole_number,
 )
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.consume.starting import as_milliseconds, check_time
 from streamlog.client.operate.admin import Admin
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
+from streamlog.client.scan import OffsetRange, Scan
+from streamlog.client.splits import Split, check_same_topic, divided
 from streamlog.client.transport import Clock
 
-POLL_MS: Final = 500
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from streamlog.client.arrow.values import Values
+
 INTERNAL: Final = "__"
 """Begins the names of the platform's own topics: a pattern leaves them out."""
 
@@ -107,32 +116,40 @@ def what_to_read(
 
 
 class Reading:
-    """One reading; iterate over it once. Get one with `client.read(…)`."""
+    """One reading; iterate over it once. Get one with `client.read(…)`.
+
+    What the methods for Apache Arrow take; they need the extra `arrow`:
+        values: "bytes": the column `value`. Else a typed column for each field of the values:
+            "json": of JSON objects, with the types that a first pass finds; a `pyarrow.Schema`:
+            these fields of JSON objects; the class of a protobuf message: its fields.
+        keep_invalid: A value that does not fit goes into the column `invalid_value`, and its fields
+            are null; else it raises RecordUndecodable.
+        threads: That decode, 1 to 256; None: one for each core, at most 8.
+    """
 
     def __init__(
         self,
-        wanted: Range,
+        wanted: Range | list[Split],
         make_consumer: Callable[[], Consumer],
         make_admin: Callable[[], Admin],
         clock: Clock,
+        *,
+        deserializes: bool = False,
     ) -> None:
         self._wanted = wanted
         self._make_consumer, self._make_admin = make_consumer, make_admin
         self._clock = clock
-        self._begins: dict[TopicPartition, int] = {}
-        self._ends: dict[TopicPartition, int] = {}
-        self._positions: dict[TopicPartition, int] = {}
+        self._deserializes = deserializes
+        self._scan: Scan | None = None
         self._records = 0
 
     @property
     def progress(self) -> ReadingProgress:
         """Now; from any thread."""
-        positions = dict(self._positions)
-        return ReadingProgress(
-            self._records,
-            sum(positions.values()) - sum(self._begins[pair] for pair in positions),
-            sum(self._ends.values()) - sum(self._begins.values()),
-        )
+        scan = self._scan
+        if scan is None:
+            return ReadingProgress(0, 0, 0)
+        return ReadingProgress(self._records, scan.offsets_passed, scan.offsets_total)
 
     async def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
         """Records one by one. Raises ClientError, ValueError for a partition that is not there."""
@@ -141,49 +158,114 @@ class Reading:
                 yield record
 
     async def batches(self) -> AsyncGenerator[ConsumerBatch, None]:
-        """Runs of records of one partition: the fastest way."""
+        """Runs of records of one partition: the fastest way to Python objects."""
         async with self._make_consumer() as consumer:
-            await self._begin(consumer)
-            open_ = dict(self._ends)
-            while open_:
-                for pair, records in (await consumer.getmany(timeout_ms=POLL_MS)).items():
-                    if records[-1].offset >= self._ends[pair]:
-                        records = [each for each in records if each.offset < self._ends[pair]]
-                    if records:
-                        self._records += len(records)
-                        yield ConsumerBatch(pair.topic, pair.partition, records)
-                for pair, end in list(open_.items()):
-                    position = await consumer.position(pair)
-                    self._positions[pair] = min(position, end)
-                    if position >= end:
-                        del open_[pair]
-                        consumer.pause(pair)
+            async for batch in self._begin(consumer, await self._ranges(consumer)).records():
+                self._records += len(batch.records)
+                yield batch
 
-    async def _begin(self, consumer: Consumer) -> None:
-        pairs = await self._pairs(consumer)
+    async def to_arrow(
+        self, values: Values = "bytes", *, keep_invalid: bool = False, threads: int | None = None
+    ) -> pa.Table:
+        """All records as one `pyarrow.Table`, a row each. Raises as `iter_arrow` does."""
+        from streamlog.client.arrow.batches import table_of
+
+        batches = self.iter_arrow(values, keep_invalid=keep_invalid, threads=threads)
+        return table_of([batch async for batch in batches])
+
+    async def iter_arrow(
+        self, values: Values = "bytes", *, keep_invalid: bool = False, threads: int | None = None
+    ) -> AsyncGenerator[pa.RecordBatch, None]:
+        """The records as `pyarrow.RecordBatch`es of one schema, in bounded memory. Without records
+        there is one empty batch.
+
+        Raises ClientError, TypeError, ValueError; ModuleNotFoundError without pyarrow.
+        """
+        from streamlog.client.arrow.pipeline import infer_schema, record_batches
+        from streamlog.client.arrow.values import Layout
+
+        if self._deserializes:
+            raise ValueError(
+                "columns are made without deserializers; leave them out, and give values='json' or"
+                " the class of a protobuf message"
+            )
+        infers = isinstance(values, str) and values == "json"
+        layout = None if infers else Layout(values, keep_invalid)
+        async with self._make_consumer() as consumer:
+            ranges = await self._ranges(consumer)
+            if layout is None:
+                fields = await infer_schema(self._begin(consumer, ranges), keep_invalid, threads)
+                layout = Layout(fields, keep_invalid)
+                consumer.assign([])  # forgets what the first pass has paused
+            scan = self._begin(consumer, ranges)
+            async with aclosing(record_batches(scan, layout, threads)) as batches:
+                async for batch in batches:
+                    self._records += len(batch)
+                    yield batch
+
+    async def json_schema(
+        self, *, keep_invalid: bool = False, threads: int | None = None
+    ) -> pa.Schema:
+        """The fields of all JSON values: `values` for readings that must have the same columns.
+        Raises as `iter_arrow` does."""
+        from streamlog.client.arrow.pipeline import infer_schema
+
+        async with self._make_consumer() as consumer:
+            scan = self._begin(consumer, await self._ranges(consumer))
+            return await infer_schema(scan, keep_invalid, threads)
+
+    async def splits(self, max_records: int | None = None) -> list[Split]:
+        """The reading in parts for `Client.read_splits`: one for each partition, also an empty one,
+        or as many that none has more than `max_records`. Raises ClientError, ValueError."""
+        most = OFFSET_MAX if max_records is None else max_records
+        most = whole_number("max_records", most, 1, OFFSET_MAX)
+        async with self._make_consumer() as consumer:
+            ranges = await self._ranges(consumer)
+            ids = await self._ids(consumer, [each.pair.topic for each in ranges])
+        whole = [Split(*pair, start, end, *ids[pair.topic]) for pair, start, end in ranges]
+        return [part for split in whole for part in divided(split, most)]
+
+    def _begin(self, consumer: Consumer, ranges: list[OffsetRange]) -> Scan:
+        self._records = 0
+        self._scan = Scan(consumer, ranges)
+        return self._scan
+
+    async def _ranges(self, consumer: Consumer) -> list[OffsetRange]:
+        wanted = self._wanted
+        if not isinstance(wanted, Range):
+            ids = await self._ids(consumer, [split.topic for split in wanted])
+            for split in wanted:
+                check_same_topic(split, *ids[split.topic])
+            return [
+                OffsetRange(TopicPartition(split.topic, split.partition), split.start, split.end)
+                for split in wanted
+            ]
+        pairs = await self._pairs(consumer, wanted)
         first = await consumer.beginning_offsets(pairs)
         last = await consumer.end_offsets(pairs)
-        starts = await self._offsets(consumer, self._wanted.start, first, last)
-        ends = await self._offsets(consumer, self._wanted.end, first, last)
-        self._ends = {pair: end for pair, end in ends.items() if starts[pair] < end}
-        self._begins = {pair: starts[pair] for pair in self._ends}
-        consumer.assign(list(self._ends), start="earliest")
-        for pair, offset in self._begins.items():
-            await consumer.seek(pair, offset)
+        starts = await self._offsets(consumer, wanted.start, first, last)
+        ends = await self._offsets(consumer, wanted.end, first, last)
+        return [OffsetRange(pair, start, max(start, ends[pair])) for pair, start in starts.items()]
 
-    async def _pairs(self, consumer: Consumer) -> list[TopicPartition]:
-        topics = dict.fromkeys(self._wanted.topics)
-        if self._wanted.pattern:
-            matches = re.compile(self._wanted.pattern).fullmatch
+    async def _ids(self, consumer: Consumer, topics: list[str]) -> dict[str, tuple[int, str]]:
+        """Of each topic and of its cluster."""
+        async with self._make_admin() as admin:
+            cluster_id = (await admin.describe_cluster()).cluster_id
+        metadata = consumer._metadata  # noqa: SLF001  # these are the ids that it fetches by
+        return {name: ((await metadata.topic(name)).topic_id, cluster_id) for name in topics}
+
+    async def _pairs(self, consumer: Consumer, wanted: Range) -> list[TopicPartition]:
+        topics = dict.fromkeys(wanted.topics)
+        if wanted.pattern:
+            matches = re.compile(wanted.pattern).fullmatch
             async with self._make_admin() as admin:
                 names = [topic.name for topic in await admin.list_topics()]
             topics |= {n: None for n in names if matches(n) and not n.startswith(INTERNAL)}
         pairs: list[TopicPartition] = []
         for topic in topics:
             there = await consumer.partitions_for(topic)
-            wanted = there if self._wanted.partitions is None else self._wanted.partitions
-            for number in wanted:
-                if number not in there:
+            for number in there if wanted.partitions is None else wanted.partitions:
+                if number >= len(there):
                     raise ValueError(f"{topic} has partitions 0 to {len(there) - 1}, not {number}")
                 pairs.append(TopicPartition(topic, number))
         return pairs

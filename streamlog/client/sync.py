@@ -25,12 +25,12 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from functools import partial, wraps
 from itertools import islice
-from typing import Any, Concatenate, Final, Literal, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Literal, ParamSpec, Self, TypeVar, cast
 from weakref import WeakSet
 
 from streamlog.client import client as aio_client
@@ -49,6 +49,9 @@ from streamlog.client.produce.partition_queue import Delivery
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 __all__ = ["Admin", "Client", "Consumer", "Producer", "Reading", "Worker"]
 
@@ -427,11 +430,17 @@ class Producer(_Blocking, aio=aio_producer.Producer):
 
 
 class Reading:
-    """As `streamlog.client.Reading`: iterate over it once."""
+    """As `streamlog.client.Reading`."""
+
+    __doc__ = aio_reading.Reading.__doc__
 
     def __init__(self, aio: aio_reading.Reading, client: Client) -> None:
         self._aio, self._client = aio, client
-        self._calls = client._worker  # noqa: SLF001  # of this module
+        self._worker = client._worker  # noqa: SLF001  # of this module
+
+    to_arrow = _waits(aio_reading.Reading.to_arrow)
+    json_schema = _waits(aio_reading.Reading.json_schema)
+    splits = _waits(aio_reading.Reading.splits)
 
     @property
     def progress(self) -> aio_reading.ReadingProgress:
@@ -444,21 +453,31 @@ class Reading:
             yield from batch.records
 
     def batches(self) -> Iterator[ConsumerBatch]:
-        """Runs of records of one partition: the fastest way."""
-        batches = self._aio.batches()
+        """Runs of records of one partition: the fastest way to Python objects."""
+        return self._each(self._aio.batches())
 
-        async def following() -> ConsumerBatch | None:
-            return await anext(batches, None)
+    @_like(aio_reading.Reading.iter_arrow)
+    def iter_arrow(self, *args: Any, **kwargs: Any) -> Iterator[pa.RecordBatch]:
+        """As the counterpart's."""
+        return self._each(self._aio.iter_arrow(*args, **kwargs))
+
+    def _each(self, batches: AsyncGenerator[ResultT, None]) -> Iterator[ResultT]:
+        running = asyncio.Lock()  # after Ctrl-C, `end` waits until `following` is cancelled
+
+        async def following() -> ResultT | None:
+            async with running:
+                return await anext(batches, None)
 
         async def end() -> None:
-            await batches.aclose()
+            async with running:
+                await batches.aclose()
 
         try:
-            while (batch := self._calls.run(following())) is not None:
+            while (batch := self._worker.run(following())) is not None:
                 yield batch
         finally:
-            if not self._calls.is_closed:
-                self._calls.run(end())
+            if not self._worker.is_closed:
+                self._worker.run(end())
 
 
 class Client(_Blocking, aio=aio_client.Client):
@@ -494,6 +513,12 @@ class Client(_Blocking, aio=aio_client.Client):
         """As the counterpart's."""
         self._worker.check()
         return Reading(self._aio.read(*args, **kwargs), self)
+
+    @_like(aio_client.Client.read_splits)  # type: ignore[arg-type]  # as above
+    def read_splits(self, *args: Any, **kwargs: Any) -> Reading:
+        """As the counterpart's."""
+        self._worker.check()
+        return Reading(self._aio.read_splits(*args, **kwargs), self)
 
     def _own(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
         self._worker.check()

@@ -19,6 +19,7 @@ from tests.fakes.fake_nodes import TOPIC, FakeCluster
 
 PAIR = (TOPIC, 0)
 NEEDED: dict[str, Any] = {
+    "splits": [],
     "address": "one:1",
     "assignments": [],
     "before": {},

@@ -1,0 +1,125 @@
+"""JSON values as typed columns.
+
+Arrow's parser takes a whole batch at once. Where it refuses, Python goes through the values of
+that stretch one by one (`json_types`). Arrow's own inference is not used: it makes timestamps of
+text and floats of large integers, and fails when a field changes its type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, Literal
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.json
+
+from streamlog.client.arrow import json_types
+
+STRETCH_ROWS: Final = 256
+"""One odd value sends at most so many through Python."""
+
+Invalid = dict[int, str]
+"""What is wrong with a value, by its row."""
+
+
+class JsonValues:
+    """Reads the fields of a schema. Raises ValueError for types that JSON can not be read as."""
+
+    def __init__(self, schema: pa.Schema) -> None:
+        self.schema = pa.schema([field.with_nullable(True) for field in schema])
+        if len(set(schema.names)) < len(schema):
+            raise ValueError(f"the schema has a name twice: {', '.join(schema.names)}")
+        try:
+            self._null_row = _parse(pa.array([b"{}"]), self.schema)
+        except pa.ArrowException as error:
+            raise ValueError(f"{error}; a string takes any JSON value") from None
+
+    def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], Invalid]:
+        """A column for each field; null in the rows of null and of invalid values."""
+        invalid: Invalid = {}
+        try:
+            table = _parse(values, self.schema)
+        except pa.ArrowInvalid:
+            parts = [self._stretch(part, first, invalid) for first, part in _stretches(values)]
+            table = pa.concat_tables(parts or [self._null_row[:0]])
+        return [column.combine_chunks() for column in table.columns], invalid
+
+    def _stretch(self, values: pa.BinaryArray, first: int, invalid: Invalid) -> pa.Table:
+        try:
+            return _parse(values, self.schema)
+        except pa.ArrowInvalid:
+            kind = pa.struct(self.schema)
+        rewritten = []
+        for row, value in enumerate(values.fill_null(b"{}").to_pylist(), first):
+            try:
+                rewritten.append(json_types.dump(json_types.load(value), kind).encode())
+            except (ValueError, RecursionError) as error:
+                invalid[row] = f"is no JSON object ({error})"
+                rewritten.append(b"{}")
+        return self._bisect(pa.array(rewritten), first, invalid)
+
+    def _bisect(self, objects: pa.BinaryArray, first: int, invalid: Invalid) -> pa.Table:
+        try:
+            return _parse(objects, self.schema)
+        except pa.ArrowInvalid as error:
+            if len(objects) == 1:
+                invalid[first] = f"does not fit the schema ({str(error).removesuffix(' in row 0')})"
+                return self._null_row
+        half = len(objects) // 2
+        before = self._bisect(objects[:half], first, invalid)
+        return pa.concat_tables([before, self._bisect(objects[half:], first + half, invalid)])
+
+
+def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructType, Invalid]:
+    """The known type, widened to hold these values. Raises ValueError for too many fields."""
+    invalid: Invalid = {}
+    if _fit(values, known):
+        return known, invalid
+    for first, part in _stretches(values):
+        if _fit(part, known):
+            continue
+        for row, value in enumerate(part.fill_null(b"{}").to_pylist(), first):
+            try:
+                found = json_types.type_of(json_types.load(value))
+            except (ValueError, RecursionError) as error:
+                invalid[row] = f"is no JSON object ({error})"
+            else:
+                known = json_types.widened(known, found)
+    return known, invalid
+
+
+def _stretches(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryArray]]:
+    for first in range(0, len(values), STRETCH_ROWS):
+        yield first, values.slice(first, STRETCH_ROWS)
+
+
+def _fit(values: pa.BinaryArray, kind: pa.StructType) -> bool:
+    try:
+        _parse(values, pa.schema(kind), other_fields="error")
+    except pa.ArrowInvalid:
+        return False
+    return True
+
+
+def _parse(
+    values: pa.BinaryArray, schema: pa.Schema, other_fields: Literal["ignore", "error"] = "ignore"
+) -> pa.Table:
+    """Row i is value i. Raises ArrowInvalid.
+
+    The parser reads one text and knows nothing of records. But each value begins with "{" and ends
+    with "}", and "}", newline, "{" occurs within no JSON object. So no object spans two values, each
+    value makes a row at least, and with as many rows as values each has made exactly one.
+    """
+    texts = pc.ascii_trim(values.fill_null(b"{}").cast(pa.string()), " \t\r\n")
+    if not pc.all(pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))).as_py():
+        raise pa.ArrowInvalid("a value is no object")
+    lines = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), "\n")[0].as_buffer()
+    table = pyarrow.json.read_json(
+        pa.BufferReader(lines),
+        pyarrow.json.ReadOptions(use_threads=False, block_size=len(lines) + 1),
+        pyarrow.json.ParseOptions(explicit_schema=schema, unexpected_field_behavior=other_fields),
+    )
+    if len(table) != len(values):
+        raise pa.ArrowInvalid("a value is several objects")
+    return table

@@ -1,0 +1,100 @@
+"""The event loop fetches, threads decode, and results come out in the order of the fetching.
+
+Invariant: at most one chunk more than there are threads is being decoded or waits to be taken.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from collections.abc import AsyncGenerator, Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import aclosing
+from typing import Final, TypeVar
+
+import pyarrow as pa
+
+from streamlog.client.arguments import whole_number
+from streamlog.client.arrow import json_types
+from streamlog.client.arrow.batches import record_batch
+from streamlog.client.arrow.json_values import infer_type
+from streamlog.client.arrow.values import InvalidValue, Layout
+from streamlog.client.scan import BatchSlice, Scan
+
+CHUNK_BYTES: Final = 4 * 1024 * 1024
+CHUNK_RECORDS: Final = 65_536
+CHUNK_BATCHES: Final = 1_024
+"""A chunk becomes one record batch; it is full at the first of these three. Bytes are inflated."""
+THREADS_MAX: Final = 256
+DEFAULT_THREADS_MAX: Final = 8
+
+ResultT = TypeVar("ResultT")
+
+
+async def record_batches(
+    scan: Scan, layout: Layout, threads: int | None
+) -> AsyncGenerator[pa.RecordBatch, None]:
+    """At least one. Raises ClientError."""
+    is_empty = True
+    async with aclosing(_map(layout.apply, scan, threads)) as batches:
+        async for batch in batches:
+            is_empty = False
+            yield batch
+    if is_empty:
+        yield pa.RecordBatch.from_pylist([], layout.schema)
+
+
+async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> pa.Schema:
+    """The fields of all JSON values. Raises ClientError, ValueError for too many fields."""
+    known = pa.struct([])
+
+    def infer(batch: pa.RecordBatch) -> pa.StructType:
+        found, invalid = infer_type(batch["value"], known)
+        if invalid and not keep_invalid:
+            raise InvalidValue(batch, invalid)
+        return found
+
+    async with aclosing(_map(infer, scan, threads)) as types:
+        async for found in types:
+            known = json_types.widened(known, found)
+    return json_types.schema_of(known)
+
+
+async def _map(
+    function: Callable[[pa.RecordBatch], ResultT], scan: Scan, threads: int | None
+) -> AsyncGenerator[ResultT, None]:
+    if threads is None:
+        threads = min(_cores(), DEFAULT_THREADS_MAX)
+    threads = whole_number("threads", threads, 1, THREADS_MAX)
+    pool = ThreadPoolExecutor(threads, "streamlog arrow")
+    pending: deque[Future[ResultT]] = deque()
+    try:
+        async for chunk in _chunks(scan):
+            pending.append(pool.submit(lambda slices: function(record_batch(slices)), chunk))
+            if len(pending) > threads:
+                yield await asyncio.wrap_future(pending.popleft())
+        while pending:
+            yield await asyncio.wrap_future(pending.popleft())
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+
+
+async def _chunks(scan: Scan) -> AsyncGenerator[list[BatchSlice], None]:
+    chunk: list[BatchSlice] = []
+    size_bytes = records = 0
+    async for each in scan.slices():
+        chunk.append(each)
+        size_bytes += each.batch.uncompressed_bytes
+        records += each.batch.record_count
+        if size_bytes >= CHUNK_BYTES or records >= CHUNK_RECORDS or len(chunk) >= CHUNK_BATCHES:
+            yield chunk
+            chunk, size_bytes, records = [], 0, 0
+    if chunk:
+        yield chunk
+
+
+def _cores() -> int:
+    if hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1

@@ -1,0 +1,87 @@
+"""Protobuf values as typed columns, by the descriptor of their message."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import pyarrow as pa
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import DecodeError, Message
+
+_SCALARS: Final = {
+    FieldDescriptor.CPPTYPE_BOOL: pa.bool_(),
+    FieldDescriptor.CPPTYPE_INT32: pa.int32(),
+    FieldDescriptor.CPPTYPE_INT64: pa.int64(),
+    FieldDescriptor.CPPTYPE_UINT32: pa.uint32(),
+    FieldDescriptor.CPPTYPE_UINT64: pa.uint64(),
+    FieldDescriptor.CPPTYPE_FLOAT: pa.float32(),
+    FieldDescriptor.CPPTYPE_DOUBLE: pa.float64(),
+}
+
+Conversion = tuple[pa.DataType, Callable[[Any], object]]
+"""An Arrow type, and what makes its Python value of protobuf's."""
+
+
+class ProtobufValues:
+    """Reads the fields of a message."""
+
+    def __init__(self, message: type[Message]) -> None:
+        self._message = message
+        self._type, self._convert = _struct(message.DESCRIPTOR, ())
+        self.schema = pa.schema(self._type)
+
+    def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], dict[int, str]]:
+        """A column for each field, and what is wrong with invalid values, by row."""
+        rows: list[object] = [None] * len(values)
+        invalid = {}
+        for row, value in enumerate(values.to_pylist()):
+            try:
+                if value is not None:
+                    rows[row] = self._convert(self._message.FromString(value))
+            except (DecodeError, ValueError) as error:
+                invalid[row] = f"is no {self._message.DESCRIPTOR.full_name} ({error})"
+        return pa.array(rows, self._type).flatten(), invalid
+
+
+def _struct(descriptor: Any, parents: tuple[str, ...]) -> Conversion:
+    types, readers = {}, []
+    for field in descriptor.fields:
+        types[field.name], convert = _field(field, (*parents, descriptor.full_name))
+        readers.append((field.name, field.has_presence, convert))
+
+    def row(message: Message) -> tuple[object, ...]:
+        return tuple(
+            None if optional and not message.HasField(name) else convert(getattr(message, name))
+            for name, optional, convert in readers
+        )
+
+    return pa.struct(types), row
+
+
+def _field(field: Any, parents: tuple[str, ...]) -> Conversion:
+    if field.message_type is not None and field.message_type.GetOptions().map_entry:
+        (key, _), (kind, convert) = (_single(each, parents) for each in field.message_type.fields)
+        return pa.map_(key, kind), lambda items: [(k, convert(items[k])) for k in sorted(items)]
+    kind, convert = _single(field, parents)
+    # Protobuf 6 replaces `label` by `is_repeated`.
+    if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
+        return pa.list_(kind), lambda items: list(map(convert, items))
+    return kind, convert
+
+
+def _single(field: Any, parents: tuple[str, ...]) -> Conversion:
+    if field.enum_type is not None:
+        names = {each.number: each.name for each in reversed(field.enum_type.values)}
+        return pa.string(), lambda number: names.get(number) or str(number)
+    if field.type == field.TYPE_STRING:  # proto2 hands out bytes when they are not UTF-8
+        return pa.string(), lambda text: text if isinstance(text, str) else text.decode()
+    nested = field.message_type
+    if nested is None:
+        return _SCALARS.get(field.cpp_type, pa.binary()), lambda value: value
+    if nested.full_name == "google.protobuf.Timestamp":
+        return pa.timestamp("us", "UTC"), lambda time: time.ToMicroseconds()
+    if nested.full_name in parents or not nested.fields:
+        # Arrow has no recursive types, Parquet no empty ones.
+        return pa.binary(), lambda message: message.SerializePartialToString()
+    return _struct(nested, parents)

@@ -1,0 +1,96 @@
+"""Which columns a reading has: values as bytes, or unfolded into their fields.
+
+Invariant: a record is one row, whatever its value is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final, Literal, TypeAlias
+
+import pyarrow as pa
+from google.protobuf.message import Message
+
+from streamlog.client.arrow.batches import SCHEMA
+from streamlog.client.arrow.json_values import JsonValues
+from streamlog.client.arrow.protobuf_values import ProtobufValues
+from streamlog.client.errors import RecordUndecodable
+
+Values: TypeAlias = Literal["bytes", "json"] | pa.Schema | type[Message]
+
+_KEPT: Final = SCHEMA.remove(SCHEMA.get_field_index("value"))
+_TOMBSTONE: Final = pa.field("tombstone", pa.bool_())
+_INVALID: Final = pa.field("invalid_value", pa.binary())
+_OUR_NAMES: Final = (*_KEPT.names, _TOMBSTONE.name, _INVALID.name)
+
+
+class InvalidValue(RecordUndecodable):
+    """A value does not fit the columns; `problem` says which and why, without the way out."""
+
+    def __init__(self, batch: pa.RecordBatch, invalid: Mapping[int, str]) -> None:
+        """Of the first of the `invalid` rows, which come with their reasons."""
+        row = min(invalid)
+        topic, partition, offset = (column[row].as_py() for column in batch.columns[:3])
+        super().__init__(topic, partition, offset, "value")
+        self.problem = f"the value of {topic}/{partition} at offset {offset} {invalid[row]}"
+        self.message = (
+            f"{self.problem}; keep_invalid=True puts such values into the column invalid_value,"
+            " values='bytes' leaves all as they are"
+        )
+        self.args = (self.message,)
+
+
+class Layout:
+    """The `schema` of a reading, and how a batch gets it. Raises TypeError, ValueError."""
+
+    def __init__(self, values: Values, keep_invalid: bool) -> None:
+        """As `Reading.iter_arrow` takes them, with a schema in place of "json"."""
+        self._decoder = _decoder_of(values)
+        self._keep_invalid = keep_invalid
+        self.schema = SCHEMA
+        if self._decoder is not None:
+            fields = self._decoder.schema
+            names = column_names(fields.names, _OUR_NAMES)
+            ours = [*_KEPT, _TOMBSTONE, *([_INVALID] if keep_invalid else [])]
+            self.schema = pa.schema([*ours, *zip(names, fields.types, strict=True)])
+
+    def apply(self, batch: pa.RecordBatch) -> pa.RecordBatch:
+        """From a batch with values as bytes; in any thread. Raises InvalidValue."""
+        if self._decoder is None:
+            return batch
+        values = batch["value"]
+        fields, invalid = self._decoder.decode(values)
+        ours = [*batch.select(_KEPT.names).columns, values.is_null()]
+        if self._keep_invalid:
+            rows = [row if row in invalid else None for row in range(len(values))]
+            ours.append(values.take(pa.array(rows, pa.int32())))
+        elif invalid:
+            raise InvalidValue(batch, invalid)
+        return pa.RecordBatch.from_arrays([*ours, *fields], schema=self.schema)
+
+
+def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
+    """A field with a reserved name gets "value_" before it, until the name is free. Case does not
+    tell names apart, as it does not in SQL."""
+    taken = {*reserved, *map(str.lower, fields)}
+    names = []
+    for name in fields:
+        if name.lower() in reserved:
+            while name.lower() in taken:
+                name = f"value_{name}"
+            taken.add(name.lower())
+        names.append(name)
+    return names
+
+
+def _decoder_of(values: object) -> JsonValues | ProtobufValues | None:
+    if isinstance(values, pa.Schema):
+        return JsonValues(values)
+    if isinstance(values, type) and issubclass(values, Message):
+        return ProtobufValues(values)
+    if values == "bytes":
+        return None
+    raise (ValueError if isinstance(values, str) else TypeError)(
+        f"values is {values!r}; allowed are 'bytes', 'json', a pyarrow.Schema for JSON and the"
+        " class of a protobuf message"
+    )

@@ -1,0 +1,127 @@
+"""One pass of a consumer over ranges of offsets, as records or as stored batches.
+
+Invariant: the ranges of a partition are read one after the other, and a partition that has reached
+the end of its last one is fetched no further.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Sequence
+from typing import Final, NamedTuple
+
+from streamlog.client.consume.consumer import Consumer, StoredBatch
+from streamlog.client.consume.decoding import checked_payload
+from streamlog.client.consume.record_source import CORRUPT_RETRIES_MAX
+from streamlog.client.errors import DataCorrupt
+from streamlog.client.records import ConsumerBatch, TopicPartition
+from streamlog.model.batch import CONTROL
+from streamlog.v1.batch_pb2 import RecordBatch
+
+POLL_MS: Final = 500
+NEAR_END_OFFSETS: Final = 1_000
+"""So few may all be control batches, which no poll returns: waiting for them would cost POLL_MS."""
+
+
+class OffsetRange(NamedTuple):
+    """Of a partition; the end is exclusive."""
+
+    pair: TopicPartition
+    start: int
+    end: int
+
+
+class BatchSlice(NamedTuple):
+    """A stored data batch, of which the offsets from `start` to `end` are wanted."""
+
+    topic: str
+    batch: RecordBatch
+    start: int
+    end: int
+
+
+class Scan:
+    """Iterate over `records` or `slices`, once."""
+
+    def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
+        self._consumer = consumer
+        self._left: dict[TopicPartition, deque[tuple[int, int]]] = {}
+        for pair, start, end in ranges:
+            if start < end:
+                self._left.setdefault(pair, deque()).append((start, end))
+        self._retries: dict[TopicPartition, int] = {}
+        self.offsets_total = sum(end - start for _, start, end in ranges)
+        self.offsets_passed = 0
+
+    async def records(self) -> AsyncGenerator[ConsumerBatch, None]:
+        """Waits for a cluster that is down, as a consumer does. Raises ClientError."""
+        await self._begin()
+        while self._left:
+            polled = await self._consumer.getmany(timeout_ms=POLL_MS)
+            for pair, records in polled.items():
+                _, end = self._left[pair][0]
+                if records[-1].offset >= end:
+                    records = [each for each in records if each.offset < end]
+                if records:
+                    yield ConsumerBatch(pair.topic, pair.partition, records)
+                await self._advance(pair, await self._consumer.position(pair))
+            if not polled or self.offsets_total - self.offsets_passed < NEAR_END_OFFSETS:
+                await self._advance_all()
+
+    async def slices(self) -> AsyncGenerator[BatchSlice, None]:
+        """Raises ClientError, also when leaders do not answer within the call policy's time."""
+        await self._begin()
+        batches = self._consumer.stored_batches()
+        while self._left:
+            try:
+                async with asyncio.timeout(POLL_MS / 1_000):
+                    stored = await anext(batches)
+            except TimeoutError:
+                await self._advance_all()
+                # A fetch is retried for ever; this call is not.
+                await self._consumer.end_offsets(self._left)
+                batches = self._consumer.stored_batches()
+                continue
+            pair = TopicPartition(stored.topic, stored.partition)
+            start, end = self._left[pair][0]
+            if not stored.batch.format_and_flags & CONTROL:
+                if not self._is_intact(pair, stored):
+                    await self._consumer.seek(pair, stored.from_offset)
+                    continue
+                yield BatchSlice(stored.topic, stored.batch, start, end)
+            await self._advance(pair, stored.end_offset)
+
+    def _is_intact(self, pair: TopicPartition, stored: StoredBatch) -> bool:
+        """Checked here, before later batches are taken, so that it can be fetched again."""
+        retries = self._retries.pop(pair, 0)
+        try:
+            checked_payload(stored.batch, stored.topic)
+        except DataCorrupt as error:
+            if not error.retriable or retries == CORRUPT_RETRIES_MAX:
+                raise
+            self._retries[pair] = retries + 1
+            return False
+        return True
+
+    async def _begin(self) -> None:
+        self._consumer.assign(list(self._left), start="earliest")
+        for pair, ranges in self._left.items():
+            await self._consumer.seek(pair, ranges[0][0])
+
+    async def _advance_all(self) -> None:
+        """Control batches and retention move a position without a record."""
+        for pair in list(self._left):
+            await self._advance(pair, await self._consumer.position(pair))
+
+    async def _advance(self, pair: TopicPartition, position: int) -> None:
+        ranges = self._left[pair]
+        start, end = ranges.popleft()
+        self.offsets_passed += min(position, end) - start
+        if position < end:
+            ranges.appendleft((position, end))
+        elif ranges:
+            await self._consumer.seek(pair, ranges[0][0])
+        else:
+            del self._left[pair]
+            self._consumer.pause(pair)

@@ -6,12 +6,13 @@ PYTHON ?= python3.13 python3.12 python3.11 python3
 SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
 VENV := .venv
 BIN := $(VENV)/bin
+CODEC := streamlog/client/_codec.c
 JOBS ?= 2
 # How often a test that failed is tried again; each that needed it is named at the end.
 RERUNS ?= 0
 
 .PHONY: help install proto proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  crash-states bench cluster clean
+  test-engines wheels sanitize crash-states bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -27,7 +28,11 @@ $(VENV)/.installed: pyproject.toml
 	$(BIN)/python -m pip install --quiet --group dev --editable '.[server]'
 	@touch $@
 
-install: $(VENV)/.installed  ## Make the virtual environment.
+# pip has tried this, too, but hides the notice when there is no compiler. Then it is tried each time.
+$(VENV)/.compiled: $(CODEC) hatch_build.py | $(VENV)/.installed
+	@if $(BIN)/python hatch_build.py $(CODEC); then touch $@; fi
+
+install: $(VENV)/.installed $(VENV)/.compiled  ## Make the virtual environment, and compile the codec.
 
 proto: install  ## Generate Python, the API reference and test vectors from proto/ and contract/mapping_table.py.
 	$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --pyi_out=. \
@@ -86,6 +91,26 @@ test-lowest: install  ## Tests with the oldest versions of other packages that p
 	  tests/unit/streamlog/server/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
 	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py
 
+test-engines: install  ## Read with real Spark, Dask, Polars and pandas; needs Java 17 and 1.5 GB.
+	test -x $(VENV)/engines/bin/python || $(BIN)/python -m venv --without-pip $(VENV)/engines
+	$(BIN)/pip --python $(VENV)/engines/bin/python install --quiet --group engines --editable '.[server]'
+	$(VENV)/engines/bin/python -m pytest -p no:xdist tests/engines
+
+wheels: install  ## Sources and wheels into dist/: compiled as far as this machine can, and a pure one.
+	deploy/wheels.sh $(BIN)
+
+# In a copy: only a process that has loaded the sanitizers can import this build. CPython does not
+# free everything at its end, so leaks are looked for by a test instead.
+sanitize: install  ## The compiled codec's tests under gcc's address and undefined-behaviour sanitizers.
+	rm -rf var/sanitize && mkdir -p var/sanitize && cp -r streamlog tests pyproject.toml var/sanitize
+	CC=gcc CFLAGS='-O1 -g -UNDEBUG -fsanitize=address,undefined -fno-sanitize-recover=all' \
+	  $(BIN)/python hatch_build.py var/sanitize/$(CODEC)
+	cd var/sanitize && export PYTHONMALLOC=malloc ASAN_OPTIONS=detect_leaks=0 \
+	  LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so.6)" && \
+	  $(abspath $(BIN))/python -m streamlog.cli.main version | grep 'codec: on' && \
+	  $(abspath $(BIN))/python -m pytest --capture=sys -k compiled \
+	  tests/properties/streamlog/client/test_compiled_codec.py tests/unit/streamlog/client/{produce,consume}
+
 demo: install  ## Three nodes, a year of flights, one killed leader; proves that nothing is lost.
 	$(BIN)/python -m examples.flights.demo
 
@@ -108,4 +133,4 @@ cluster: install  ## Three nodes on loopback until Ctrl-C.
 	$(BIN)/streamlog dev --nodes 3
 
 clean:  ## Remove what the targets above made.
-	rm -rf $(VENV) var build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	rm -rf $(VENV) var build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis $(CODEC:.c=.*.so)

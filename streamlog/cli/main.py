@@ -41,6 +41,7 @@ COMMANDS: Final = {
     "profile": "profile:PROFILE",
     "bench": "bench.bench:BENCH",
     "log": "log.commands:LOG",
+    "version": "version:COMMAND",
 }
 """Modules below `streamlog.cli`, or objects in them, by the names of their commands, in the order of
 the help."""

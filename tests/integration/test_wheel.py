@@ -21,6 +21,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli.node.local_cluster import free_ports
+from streamlog.client import compiled
 from tests.fakes.node_processes import nodes
 
 pytestmark = pytest.mark.long
@@ -355,10 +356,15 @@ assert {{consumer_groups.OWNER, queue.OWNER, replication.OWNER}} == {{"user"}}
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_client_of_the_wheel_talks_to_a_node_of_the_checkout(
-    wheel: Path, tmp_path: Path, version: str
+    tmp_path: Path, version: str
 ) -> None:
-    """It produces a record and consumes it, on every Python that the project names."""
-    client = installed(tmp_path / "client", str(wheel), interpreter(version))
+    """It produces a record and consumes it, on every Python that the project names. pip makes the
+    wheel of the source distribution, with the compiled codec where the checkout has it."""
+    sources = build("sdist", tmp_path / "dist")
+    client = installed(tmp_path / "client", str(sources), interpreter(version))
+    if compiled.codec is not None:
+        done = run(client, "-c", "from streamlog.client import compiled; print(compiled.why_not)")
+        assert (done.returncode, done.stdout) == (0, "\n"), done.stderr
     with nodes(tmp_path, 1) as (node,):
         node.start()
         node.until_healthy()

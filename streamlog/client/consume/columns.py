@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 import zstandard
 
-from streamlog.client.consume.decoding import corrupt, parsed_records, stored_records
+from streamlog.client import compiled
+from streamlog.client.consume.decoding import base_of, corrupt, parsed_records, stored_records
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.batch import CONTROL
 from streamlog.model.record_set import MalformedPayload
@@ -59,6 +60,12 @@ def decode_columns(
     if batch.format_and_flags & CONTROL:
         return _columns([])
     serialized = stored_records(batch, topic, decompressor)
+    if compiled.codec is not None:
+        fields = compiled.codec.decode_columns(serialized, base_of(batch))
+        if fields is not None:
+            return Columns._make(
+                BinaryColumn._make(each) if isinstance(each, tuple) else each for each in fields
+            )
     try:
         return _columns(parsed_records(batch, topic, serialized))
     except OverflowError:

@@ -1,16 +1,19 @@
 """From stored batches to records.
 
-Decoding is the consumer's hot path: about 0.6 us a record. Tuples are made with `tuple.__new__`
-because calling a NamedTuple's own constructor costs as much again as all of its fields.
+Decoding is the consumer's hot path. The compiled codec does it where it can; `parsed_records` is the
+reference. That makes tuples with `tuple.__new__`, because calling a NamedTuple's own constructor
+costs as much again as all of its fields.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import zstandard
 from google.protobuf.message import DecodeError
 
+from streamlog.client import compiled
 from streamlog.client.errors import DataCorrupt
 from streamlog.client.records import ConsumerRecord, Headers
 from streamlog.model.batch import (
@@ -67,6 +70,13 @@ def codec_of(batch: RecordBatch) -> int:
     return (batch.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
 
+def base_of(batch: RecordBatch) -> compiled.Base:
+    """What the compiled codec must know of the batch's header."""
+    if batch.format_and_flags & APPEND_TIME:
+        return batch.base_offset, batch.max_timestamp_ms, True
+    return batch.base_offset, batch.first_timestamp_ms, False
+
+
 def corrupt(batch: RecordBatch, topic: str, error: MalformedPayload) -> DataCorrupt:
     """What to raise for a payload that its producer made wrong."""
     message = f"{_place(batch, topic)}: {error}"
@@ -89,7 +99,14 @@ def decode_records(
     """
     if batch.format_and_flags & CONTROL:
         return []
-    records = parsed_records(batch, topic, stored_records(batch, topic, decompressor))
+    serialized = stored_records(batch, topic, decompressor)
+    records = None
+    if compiled.codec is not None:
+        records = compiled.codec.decode_records(
+            serialized, base_of(batch), ConsumerRecord, topic, batch.partition
+        )
+    if records is None:
+        records = parsed_records(batch, topic, serialized)
     if batch.base_offset < from_offset:
         records = [record for record in records if record.offset >= from_offset]
     return records
@@ -121,7 +138,7 @@ def parsed_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Co
             )
             for record in decoded
         ]
-    elif _has_no_headers(serialized, len(decoded), batch.last_offset_delta):
+    elif _has_no_headers(serialized, decoded):
         first_ms = batch.first_timestamp_ms
         records = [
             new(
@@ -158,7 +175,7 @@ def parsed_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Co
     return records
 
 
-def _has_no_headers(serialized: bytes, count: int, last_offset_delta: int) -> bool:
+def _has_no_headers(serialized: bytes, records: Sequence[Record]) -> bool:
     """Whether no record has a header, for certain; False: each must be asked, which costs a fifth
     of the decoding.
 
@@ -166,9 +183,10 @@ def _has_no_headers(serialized: bytes, count: int, last_offset_delta: int) -> bo
     one has that byte as its offset delta (26; from 3,328 on, two-byte deltas hold it too). When
     it occurs no more often than that, it begins no header.
     """
-    if count > 26 * 128 or count != last_offset_delta + 1:
+    if len(records) > 26 * 128:
         return False
-    return serialized.count(b"\x1a") == (1 if count > 26 else 0)
+    is_a_delta = len(records) > 26 and records[26].offset_delta == 26
+    return serialized.count(b"\x1a") == (1 if is_a_delta else 0)
 
 
 def _headers(record: Record) -> Headers:

@@ -62,7 +62,10 @@ Delivery = Callable[[RecordMetadata | None, ClientError | None], None]
 
 @dataclass(slots=True, eq=False)
 class Batch:
-    """Records of one partition that are stored together or not at all."""
+    """Records of one partition that are stored together or not at all.
+
+    The compiled codec adds records, too, and knows the attributes for that by name.
+    """
 
     queue: PartitionQueue
     created_ms: float

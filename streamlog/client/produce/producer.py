@@ -18,12 +18,13 @@ retries), `partition_queue` (order and sequences).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, Self
 
+from streamlog.client import compiled
 from streamlog.client.arguments import (
     OFFSET_MAX,
     check_functions,
@@ -70,6 +71,8 @@ from streamlog.client.transport import Environment
 IN_FLIGHT_MAX: Final = 5
 """Batches of a partition that a leader remembers of a producer."""
 CLOSE_AFTER_ERROR_MS: Final = 5_000
+SINGLE_RECORDS: Final = 8
+"""Sent one by one after the compiled codec took nothing of a run."""
 
 Serializer = Callable[[Any], bytes]
 
@@ -364,6 +367,27 @@ class Producer:
             raise TypeError(f"records are {type(records).__name__}; give a list, or use send")
         writer = self._known(topic) or await self._writer_in_time(topic)
         send = writer.send_nowait
+
+        def between_runs(writer: TopicWriter, records: Sequence[Sendable]) -> Iterator[Sendable]:
+            """Sends runs, and yields the records that end them: one that the compiled codec
+            declines, or the last before the event loop gets its turn."""
+            nonlocal count
+            index = 0
+            while index < len(records):
+                stop = index + YIELD_EVERY_RECORDS - 1 - count % YIELD_EVERY_RECORDS
+                end = writer.send_run(records, index, stop)
+                count += end - index
+                # Where no run begins, the next records are likely to be of the same kind.
+                index = end + (1 if end > index else SINGLE_RECORDS)
+                yield from records[end:index]
+
+        if (
+            compiled.codec is not None
+            and not self._serializes
+            and isinstance(writer, TopicWriter)
+            and (type(records) is list or type(records) is tuple)
+        ):
+            records = between_runs(writer, records)
         try:
             if not isinstance(records, Iterable):
                 async for record in records:

@@ -2,17 +2,19 @@
 
 A record costs an encoding (one formatting of bytes), an append and a few comparisons; no
 future, no task, no lock, unless the caller asks to be told about it. Everything else happens a
-batch at a time.
+batch at a time. The compiled codec takes the usual records that fit in what an open batch has
+reserved; all others, and every error, are handled here.
 """
 
 from __future__ import annotations
 
 from binascii import crc32
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from threading import get_ident
 from typing import Final
 
+from streamlog.client import compiled
 from streamlog.client.arguments import check_functions, partition_number
 from streamlog.client.connections.cluster_metadata import TopicView
 from streamlog.client.errors import ClientError, rejected
@@ -34,6 +36,7 @@ from streamlog.client.produce.record_encoder import (
     timestamp_field,
     wrong_type,
 )
+from streamlog.client.produce.record_forms import Sendable
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.errors import Reason
 
@@ -70,9 +73,12 @@ class TopicWriter:
         self._accumulator = accumulator
         self._home = home
         self._make_queue = make_queue
-        self._partitioner = partitioner
+        self._partitioner: Partitioner = (
+            crc32 if partitioner is default_partitioner else partitioner
+        )
         self._queues: list[PartitionQueue] = []
-        self._routing_partitions = 0
+        self._keyed: tuple[PartitionQueue, ...] = ()
+        """Those that keys are spread over."""
         self._sticky: PartitionQueue
         self._turn = first_partition
         self._sticky_bytes = 0
@@ -98,7 +104,7 @@ class TopicWriter:
         content_bytes_max = _content_bytes_max(view)
         for queue in self._queues:
             queue.content_bytes_max = content_bytes_max
-        self._routing_partitions = min(view.routing_partitions, len(self._queues))
+        self._keyed = tuple(self._queues[: view.routing_partitions])
         self._turn %= len(self._queues)
         self._sticky = self._queues[self._turn]
         return abandoned
@@ -152,10 +158,15 @@ class TopicWriter:
                     raise
                 raise wrong_type(key, value) from None
             try:
-                queue = self._queues[key_hash % self._routing_partitions]
+                queue = self._keyed[key_hash % len(self._keyed)]
             except TypeError:
                 message = f"the partitioner returned {key_hash!r}; it must return a whole number"
                 raise TypeError(message) from None
+        if compiled.codec is not None and on_delivery is None and queue.open_batch is not None:
+            if queue.overdue and timestamp_ms is None:
+                timestamp_ms = self._accumulator.clock.wall_ms()
+            if compiled.codec.append_record(queue.open_batch, key, value, timestamp_ms, headers):
+                return
         if timestamp_ms is not None and (
             type(timestamp_ms) is not int
             or not TIMESTAMP_MS_MIN <= timestamp_ms <= TIMESTAMP_MS_MAX
@@ -224,6 +235,18 @@ class TopicWriter:
         batch.count = index + 1
         if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() costs a call a record
             batch.max_timestamp_ms = stamp_ms
+
+    def send_run(self, records: Sequence[Sendable], start: int, stop: int) -> int:
+        """Send of `records[start:stop]` what the compiled codec takes in one call; returns the index
+        of the first that it did not, which is for `send_nowait`."""
+        if compiled.codec is None or get_ident() != self._home.thread:
+            return start
+        # An application's partitioner is asked once for a record, and may do anything.
+        keyed = self._keyed if self._partitioner is crc32 else ()
+        now_ms = self._accumulator.clock.wall_ms()
+        return compiled.codec.append_records(
+            records, start, stop, self._sticky, keyed, crc32, now_ms
+        )
 
     def _move_on(self) -> None:
         """The next partition in turn, passing over neighbours that have more waiting."""

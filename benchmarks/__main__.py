@@ -1,11 +1,7 @@
-"""`make bench`: this platform beside Kafka 4.1 on this machine, in one run.
+"""`make bench`: this platform beside Kafka and NATS JetStream on this machine, in one run.
 
-Usage: python -m benchmarks [--quick] [--only platform]
-
-Each system runs alone: three nodes or brokers on loopback, replication 3. This platform fsyncs on
-a majority before it acknowledges; Kafka runs as it comes, without fsync. Everything that was
-written is read back and counted before a figure is printed. Machines differ and are noisy: quote
-ratios of one run, never a single figure.
+Each system runs alone: three nodes on loopback, replication 3. Everything that was written is read
+back and counted. Machines differ and are noisy: quote ratios of one run, never a single figure.
 """
 
 from __future__ import annotations
@@ -13,90 +9,98 @@ from __future__ import annotations
 import argparse
 import asyncio
 import sys
-import tempfile
 import time
-from pathlib import Path
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
-from benchmarks.events import write_payload_file
-from benchmarks.groups.measure import GROUPS_FULL, GROUPS_QUICK, measure_groups
+from benchmarks.clients.process import Figures
 from benchmarks.hot_paths import measure_hot_paths
-from benchmarks.peers.kafka import PeerUnavailable, jars
-from benchmarks.summary import Metric, figure, table
-from benchmarks.systems import Amounts, Figures, measure_kafka, measure_platform
+from benchmarks.peers.kafka import HEAP_MB, Kafka
+from benchmarks.peers.nats import VERSION, Nats
+from benchmarks.platform import Platform, conditions
+from benchmarks.processes import run_and_exit
+from benchmarks.report import table
+from benchmarks.suite import SUITE, Workload
+from benchmarks.summary import failure, figure
+from benchmarks.system import System
+from benchmarks.workloads import FULL, QUICK, Amounts, warm_up
 
-CACHE = Path("var") / "cache"
-QUICK = Amounts(
-    events=2_000_000, blobs=200_000, singles=1_500, crowd=8_192, failover_partitions=600
-)
-FULL = Amounts(
-    events=10_000_000, blobs=1_000_000, singles=5_000, crowd=65_536, failover_partitions=600
-)
+SYSTEMS: dict[str, type[System]] = {"platform": Platform, "kafka": Kafka, "nats": Nats}
+WORKLOAD_WITHIN_S = 300
 
 
-def metrics(ours: Figures, peer: Figures | None) -> list[Metric]:
-    """The figures side by side, with the goals."""
+@dataclass(slots=True)
+class Results:
+    """Of a run."""
 
-    def other(name: str) -> float | None:
-        return None if peer is None else peer.values[name]
+    figures: dict[str, dict[str, Figures]] = field(default_factory=lambda: defaultdict(dict))
+    """By workload and system."""
+    failures: list[str] = field(default_factory=list)
 
-    mine = ours.values
-    return [
-        Metric("produce, batched, zstd", "records/s", mine["produce"], other("produce"), 2.0),
-        Metric("produce, 1 KiB random", "MB/s", mine["blobs"], other("blobs"), 1.5),
-        Metric("consume from the start", "records/s", mine["consume"], other("consume"), 3.0),
-        Metric("one at a time, p50", "ms", mine["single_p50"], other("single_p50"), 1.0, False),
-        Metric("one at a time, p99", "ms", mine["single_p99"], other("single_p99"), 1.0, False),
-        Metric("32 single clients", "records/s", mine["crowd-32"], other("crowd-32"), 1.5),
-        Metric("256 single clients", "records/s", mine["crowd-256"], other("crowd-256"), 1.5),
-        Metric("send_nowait, CPU a record", "us", mine["send_nowait"], None, 1.5, False),
-        Metric("async for, CPU a record", "us", mine["async_for"], None, 1.0, False),
-        Metric("node killed, 600 partitions led", "s", mine["failover"], None, 2.0, False),
-        Metric("memory of a node", "MB", mine["memory"], None, 250.0, False),
+
+async def measure(
+    kind: type[System], chosen: Mapping[str, Workload], amounts: Amounts, results: Results
+) -> None:
+    """Run a system's workloads. After one that fails, the others get a new cluster."""
+    left = [name for name, workload in chosen.items() if kind.name in workload.systems]
+    while left:
+        name = None
+        print(f"{kind.name}: starting …", file=sys.stderr)
+        try:
+            async with kind.running() as system:
+                await asyncio.wait_for(warm_up(system, amounts), WORKLOAD_WITHIN_S)
+                while left:
+                    name, begin = left.pop(0), time.perf_counter()
+                    async with asyncio.timeout(WORKLOAD_WITHIN_S):
+                        found = await chosen[name].run(system, amounts)
+                    results.figures[name][kind.name] = found
+                    shown = "; ".join(f"{key} {figure(value)}" for key, value in found.items())
+                    seconds = time.perf_counter() - begin
+                    print(f"{kind.name}: {name}, {seconds:.0f} s: {shown}", file=sys.stderr)
+        except Exception as error:
+            results.failures.append(f"{kind.name}: {name or 'its start'} {failure(error)}")
+            if name is None:
+                return
+
+
+async def main(arguments: argparse.Namespace) -> int:
+    """Measure and print, also when interrupted; 1 if a workload failed on this platform."""
+    names = arguments.workloads or [
+        name for name, workload in SUITE.items() if workload.in_quick_run or not arguments.quick
     ]
-
-
-def main() -> int:
-    """Measure and print."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
-    )
-    parser.add_argument(
-        "--quick", action="store_true", help="less work: three minutes, and one for groups"
-    )
-    parser.add_argument("--only", choices=["platform"], help="leave the peer out")
-    arguments = parser.parse_args()
-    amounts = QUICK if arguments.quick else FULL
-    begin = time.perf_counter()
-    CACHE.mkdir(parents=True, exist_ok=True)
-    payload = CACHE / "events.txt"
-    write_payload_file(payload)
-    for line in measure_hot_paths():
-        print(line, flush=True)
-    with tempfile.TemporaryDirectory(prefix="streamlog-bench-") as scratch:
-        print("running this platform …", file=sys.stderr, flush=True)
-        ours = asyncio.run(measure_platform(Path(scratch) / "platform", amounts))
-        peer: Figures | None = None
-        if arguments.only is None:
-            try:
-                print("running Kafka …", file=sys.stderr, flush=True)
-                peer = measure_kafka(jars(CACHE), Path(scratch) / "kafka", payload, amounts)
-            except PeerUnavailable as error:
-                print(f"no peer figures: {error}")
-    print(table(metrics(ours, peer)))
-    for note in ours.notes:
-        print(note)
-    if peer is not None:
+    chosen = {name: workload for name, workload in SUITE.items() if name in names}
+    results, begin = Results(), time.perf_counter()
+    if not arguments.workloads:
+        print(*measure_hot_paths(), sep="\n", flush=True)
+    try:
+        for name in arguments.only or SYSTEMS:
+            await measure(SYSTEMS[name], chosen, QUICK if arguments.quick else FULL, results)
+    finally:
         print(
-            f"Kafka's own: failover {figure(peer.values['failover'])} s, "
-            f"memory {figure(peer.values['memory'])} MB; it does not fsync, this platform does."
+            table([(line, results.figures[name]) for name in chosen for line in SUITE[name].lines]),
+            *results.failures,
+            f"Ours and NATS {VERSION} fsync every write; Kafka 4.1 ({HEAP_MB} MiB of heap) does not.",
+            f"{conditions()}; took {time.perf_counter() - begin:.0f} s",
+            sep="\n",
         )
-    with tempfile.TemporaryDirectory(prefix="streamlog-bench-") as scratch:
-        plan = GROUPS_QUICK if arguments.quick else GROUPS_FULL
-        for text in asyncio.run(measure_groups(Path(scratch), plan, with_peer=peer is not None)):
-            print(text)
-    print(f"took {time.perf_counter() - begin:.0f} s")
-    return 0
+    return int(any(each.startswith(Platform.name) for each in results.failures))
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("python -m benchmarks", description=__doc__)
+    names = ", ".join(SUITE)
+    parser.add_argument("workloads", nargs="*", help=f"all, unless some are named: {names}")
+    parser.add_argument("--quick", action="store_true", help="less work: about five minutes")
+    parser.add_argument(
+        "--only", action="append", choices=SYSTEMS, help="this system alone; may be repeated"
+    )
+    arguments = parser.parse_intermixed_args()
+    for name in arguments.workloads:
+        if name not in SUITE:
+            parser.error(f"there is no workload {name!r}; choose from {names}")
+    return arguments
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_and_exit(main(_arguments()))

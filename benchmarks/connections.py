@@ -18,8 +18,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.clients.crowd import publish
-from benchmarks.cpu import TICKS_PER_S, cpu_ticks
+from benchmarks.clients.crowd import crowd
+from benchmarks.processes import cpu_seconds, resident_mb
 from replication.errors import invariant
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin
@@ -32,7 +32,6 @@ AT_A_TIME = 50
 """Connections that are made side by side."""
 REST_S = 10.0
 """How long the idle ones are watched."""
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,27 +66,26 @@ async def _measured(
     (pid,) = cluster.pids()
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=PARTITIONS)
-    memory, began_s = _memory_bytes(pid), time.perf_counter()
+    memory, began_s = resident_mb(pid), time.perf_counter()
     pools = [Connections(real_environment()) for _ in range(idle)]
     clients = [pool.to(cluster.bootstrap) for pool in pools]
     await _all_ready(clients)
-    connect_s, memory = time.perf_counter() - began_s, _memory_bytes(pid) - memory
+    connect_s, memory = time.perf_counter() - began_s, resident_mb(pid) - memory
     invariant(_descriptors(pid) > idle, "each client has its own connection")
-    cpu = sum(cpu_ticks([pid]).values())
+    cpu = cpu_seconds([pid])
     await asyncio.sleep(rest_s)
-    cpu = sum(cpu_ticks([pid]).values()) - cpu
-    await publish(cluster.bootstrap, TOPIC, records // 10, busy)  # to get warm
-    beside = await publish(cluster.bootstrap, TOPIC, records, busy)
+    cpu = cpu_seconds([pid]) - cpu
+    beside = await crowd(cluster.bootstrap, TOPIC, records, busy)
     for client in clients:
         client.forget_handshake()
     await _all_ready(clients)
     for pool in pools:
         await pool.close()
-    alone = await publish(cluster.bootstrap, TOPIC, records, busy)
+    alone = await crowd(cluster.bootstrap, TOPIC, records, busy)
     return Figures(
         connect_s=connect_s,
-        idle_kib=memory / idle / 1024,
-        idle_cpu=cpu / TICKS_PER_S / rest_s,
+        idle_kib=memory * 1e6 / idle / 1024,
+        idle_cpu=cpu / rest_s,
         beside=beside,
         alone=alone,
     )
@@ -101,11 +99,6 @@ async def _all_ready(clients: list[Connection]) -> None:
 
 def _descriptors(pid: int) -> int:
     return len(os.listdir(f"/proc/{pid}/fd"))  # noqa: PTH208 - names are enough
-
-
-def _memory_bytes(pid: int) -> int:
-    """Resident."""
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_BYTES
 
 
 def main() -> int:

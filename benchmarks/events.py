@@ -7,13 +7,17 @@ from __future__ import annotations
 
 import json
 import random
-from pathlib import Path
+from collections.abc import Iterator
+from typing import TypeVar
 
 EVENT_BYTES = 166
 DISTINCT_EVENTS = 20_000
-BLOB_BYTES = 1_024
-DISTINCT_BLOBS = 2_000
+DISTINCT_KEYS = 100_000
+DISTINCT_RANDOM_BYTES = 2_000_000
+"""More than a batch holds, so that compression finds no value twice."""
 ACTIONS = ("view", "click", "search", "purchase")
+
+T = TypeVar("T")
 
 
 def json_events() -> list[bytes]:
@@ -36,12 +40,21 @@ def json_events() -> list[bytes]:
     return events
 
 
-def incompressible_blobs() -> list[bytes]:
-    """Distinct random values of BLOB_BYTES each."""
-    rng = random.Random(1_024)
-    return [rng.randbytes(BLOB_BYTES) for _ in range(DISTINCT_BLOBS)]
+def keyed_events() -> list[tuple[bytes, bytes]]:
+    """Pairs of a distinct key and an event."""
+    events = json_events()
+    return [(b"user-%d" % n, events[n % len(events)]) for n in range(DISTINCT_KEYS)]
 
 
-def write_payload_file(path: Path) -> None:
-    """The events, one a line, for tools that read a file."""
-    path.write_bytes(b"\n".join(json_events()) + b"\n")
+def values_of(random_bytes: int) -> list[bytes]:
+    """Random values of so many bytes each; for 0, the JSON events."""
+    if not random_bytes:
+        return json_events()
+    rng = random.Random(random_bytes)
+    return [rng.randbytes(random_bytes) for _ in range(0, DISTINCT_RANDOM_BYTES, random_bytes)]
+
+
+def chunks(records: list[T], count: int) -> Iterator[list[T]]:
+    """The records again and again, `count` in all."""
+    for given in range(0, count, len(records)):
+        yield records[: count - given]

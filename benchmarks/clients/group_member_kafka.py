@@ -14,7 +14,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
-from benchmarks.groups.members import COMMITS_FOR_S, line
+from benchmarks.groups.members import COMMITS_FOR_S, COMMITS_WARM_UP_S, line
 
 POLL_S = 0.5
 
@@ -26,6 +26,7 @@ class Member:
         self._name, self._topic, self._settings = name, topic, settings
         self._leaving, self._committing = threading.Event(), threading.Event()
         self._mine: dict[int, None] = {}
+        self._timed_from_s = 0.0
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
@@ -38,6 +39,7 @@ class Member:
 
     def commit(self) -> None:
         """One position after the other, each when the one before is committed."""
+        self._timed_from_s = time.monotonic() + COMMITS_WARM_UP_S
         self._committing.set()
 
     def _run(self) -> None:
@@ -62,14 +64,15 @@ class Member:
 
     def _commit(self, consumer: Consumer) -> None:
         partition = next(iter(self._mine))
-        count = 0
-        end_s = time.monotonic() + COMMITS_FOR_S
-        while time.monotonic() < end_s:
-            count += 1
+        count = offset = 0
+        while (now_s := time.monotonic()) < self._timed_from_s + COMMITS_FOR_S:
+            offset += 1
+            count += now_s >= self._timed_from_s
             consumer.commit(
-                offsets=[TopicPartition(self._topic, partition, count)], asynchronous=False
+                offsets=[TopicPartition(self._topic, partition, offset)], asynchronous=False
             )
-        say("committed", self._name, count)
+        (stored,) = consumer.committed([TopicPartition(self._topic, partition)])
+        say("committed", self._name, count, offset, stored.offset)
 
     def _assigned(self, _: Consumer, partitions: list[TopicPartition]) -> None:
         numbers = [each.partition for each in partitions]

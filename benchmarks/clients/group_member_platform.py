@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from benchmarks.groups.members import COMMITS_FOR_S, line
+from benchmarks.groups.members import COMMITS_FOR_S, COMMITS_WARM_UP_S, line
 from streamlog.client import ClientClosed, Consumer, TopicPartition
 
 
@@ -54,13 +54,15 @@ class Member:
         """One position after the other, each when the one before is committed."""
         assert self._consumer is not None
         _, _, topic, _ = self._settings
-        partition = next(iter(self._mine))
-        count = 0
-        end_s = time.monotonic() + COMMITS_FOR_S
-        while time.monotonic() < end_s:
-            count += 1
-            await self._consumer.commit({(topic, partition): count})
-        self._say("committed", count)
+        partition = TopicPartition(topic, next(iter(self._mine)))
+        count = offset = 0
+        timed_from_s = time.monotonic() + COMMITS_WARM_UP_S
+        while (now_s := time.monotonic()) < timed_from_s + COMMITS_FOR_S:
+            offset += 1
+            count += now_s >= timed_from_s
+            await self._consumer.commit({partition: offset})
+        stored = (await self._consumer.committed([partition]))[partition]
+        self._say("committed", count, offset, stored.offset if stored else -1)
 
     async def _read(self, consumer: Consumer) -> None:
         with contextlib.suppress(ClientClosed):

@@ -1,138 +1,123 @@
-"""Python clients of Kafka (confluent-kafka), run as a process: one JSON object on stdout.
-
-Usage: python -m benchmarks.clients.kafka consume|single BOOTSTRAP TOPIC RECORDS
-       python -m benchmarks.clients.kafka crowd BOOTSTRAP TOPIC RECORDS CLIENTS
-"""
+"""Python clients of Kafka (confluent-kafka). All in-sync replicas acknowledge each record."""
 
 from __future__ import annotations
 
-import json
-import sys
-import threading
 import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-from benchmarks.events import json_events
-from benchmarks.summary import percentile
+from benchmarks.clients.one_at_a_time import shares
+from benchmarks.clients.process import Figures, main
+from benchmarks.events import chunks, json_events, keyed_events
+from benchmarks.processes import cpu_seconds
+from benchmarks.summary import percentiles_ms
 
 SILENCE_S = 20.0
 
 
-def consume(bootstrap: str, topic: str, records: int) -> dict[str, float]:
+def produce_keyed(bootstrap: str, topic: str, records: int) -> Figures:
+    """As fast as the client takes them. Kafka's Java tool sends no keys."""
+    pairs = keyed_events()
+    producer = Producer(
+        {
+            "bootstrap.servers": bootstrap,
+            "acks": "all",
+            "compression.type": "zstd",
+            # librdkafka sends a request for each batch: at its default of 5 ms they are tiny.
+            "linger.ms": 500,
+            "queue.buffering.max.messages": 0,
+            "queue.buffering.max.kbytes": 65_536,
+        }
+    )
+    producer.produce(topic, pairs[0][1])
+    producer.flush()
+    begin = time.perf_counter()
+    for chunk in chunks(pairs, records):
+        for key, value in chunk:
+            while True:
+                try:
+                    producer.produce(topic, value, key)
+                    break
+                except BufferError:
+                    producer.poll(0.01)
+    producer.flush()
+    return {"records": records + 1, "records_per_s": records / (time.perf_counter() - begin)}
+
+
+def consume(bootstrap: str, topic: str, records: int, *, tuned: bool = False) -> Figures:
     """Read `records` from the start of all partitions."""
     consumer = Consumer(
         {
             "bootstrap.servers": bootstrap,
             "group.id": "bench",
             "enable.auto.commit": False,
-            "queued.max.messages.kbytes": 65_536,
-            "fetch.max.bytes": 52_428_800,
+            # By default it stops fetching for a second whenever its queue is full.
+            "fetch.queue.backoff.ms": 10 if tuned else 1_000,
         }
     )
     partitions = consumer.list_topics(topic, timeout=10).topics[topic].partitions
-    consumer.assign([TopicPartition(topic, number, 0) for number in sorted(partitions)])
     got = size = 0
     begin = time.perf_counter()
-    heard = begin
+    consumer.assign([TopicPartition(topic, number, 0) for number in sorted(partitions)])
     while got < records:
-        messages = consumer.consume(10_000, timeout=1.0)
+        messages = consumer.consume(min(10_000, records - got), timeout=SILENCE_S)
+        if not messages:
+            break
         for message in messages:
-            error = message.error()
-            if error is None:
-                got += 1
-                size += len(message.value() or b"")
-            elif error.code() != KafkaError._PARTITION_EOF:  # noqa: SLF001 - its public name
-                raise SystemExit(str(error))
-        now = time.perf_counter()
-        heard = now if messages else heard
-        if now - heard > SILENCE_S:
-            raise SystemExit(f"only {got} of {records} records came")
+            if message.error() is not None:
+                raise KafkaException(message.error())
+            size += len(message.value() or b"")
+        got += len(messages)
     seconds = time.perf_counter() - begin
     consumer.close()
-    return {"records": got, "records_per_s": got / seconds, "mb_per_s": size / seconds / 1e6}
+    return {"records": got, "bytes": size, "records_per_s": got / seconds}
 
 
-def single(bootstrap: str, topic: str, records: int) -> dict[str, float]:
-    """One record at a time, each acknowledged by all in-sync replicas before the next."""
-    events = json_events()
-    producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
-    delivered: list[float] = []
-
-    def on_delivery(error: KafkaError | None, _: object) -> None:
-        if error is not None:
-            raise SystemExit(str(error))
-        delivered.append(time.perf_counter())
-
-    latencies = []
-    for number in range(records + 50):
-        begin = time.perf_counter()
-        producer.produce(topic, events[number % len(events)], partition=0, on_delivery=on_delivery)
-        while len(delivered) <= number:
-            producer.poll(0.1)
-        latencies.append(delivered[number] - begin)
-    warm = sorted(latencies[50:])
-    return {"p50_ms": percentile(warm, 0.5) * 1e3, "p99_ms": percentile(warm, 0.99) * 1e3}
+def single(bootstrap: str, topic: str, records: int) -> Figures:
+    """One record at a time, each acknowledged before the next."""
+    return crowd(bootstrap, topic, records, 1)
 
 
-def crowd(bootstrap: str, topic: str, records: int, clients: int) -> dict[str, float]:
-    """Independent producers, each awaiting its acknowledgement before it sends the next record."""
-    events = json_events()
-    each = records // clients
+def crowd(
+    bootstrap: str, topic: str, records: int, clients: int, pids: Sequence[int] = ()
+) -> Figures:
+    """As `one_at_a_time`, with a producer and a thread for each client."""
+    values = json_events()
+    warm_up, each = shares(records, clients)
+    producers = [
+        Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
+        for _ in range(clients)
+    ]
     latencies: list[float] = []
-    failures: list[str] = []
-    together = threading.Barrier(clients + 1)
 
-    def client(number: int) -> None:
-        producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
-        done = 0
-
-        def on_delivery(error: KafkaError | None, _: object) -> None:
-            nonlocal done
-            done += 1
-            if error is not None:
-                failures.append(str(error))
-
-        for count in range(each + 1):
+    def client(number: int, count: int) -> None:
+        producer = producers[number]
+        results: list[KafkaError | None] = []
+        for index in range(number * count, (number + 1) * count):
             begin = time.perf_counter()
-            value = events[(number * each + count) % len(events)]
-            producer.produce(topic, value, on_delivery=on_delivery)
-            while done <= count:
-                producer.poll(1.0)
+            value = values[index % len(values)]
+            producer.produce(topic, value, on_delivery=lambda error, _: results.append(error))
+            while not results:
+                producer.poll(0.1)
             latencies.append(time.perf_counter() - begin)
-            if count == 0:
-                together.wait()  # the first one only connects
+            if (failure := results.pop()) is not None:
+                raise KafkaException(failure)
 
-    threads = [threading.Thread(target=client, args=(number,)) for number in range(clients)]
-    for thread in threads:
-        thread.start()
-    together.wait()
-    latencies.clear()
-    begin, cpu = time.perf_counter(), time.process_time()
-    for thread in threads:
-        thread.join()
-    seconds, cpu = time.perf_counter() - begin, time.process_time() - cpu
-    if failures:
-        raise SystemExit(failures[0])
-    latencies.sort()
-    return {
-        "records": (each + 1) * clients,
-        "records_per_s": each * clients / seconds,
-        "p50_ms": percentile(latencies, 0.5) * 1e3,
-        "p99_ms": percentile(latencies, 0.99) * 1e3,
-        "client_cpu_us": cpu / (each * clients) * 1e6,
-    }
-
-
-def main() -> None:
-    """Dispatch."""
-    what, bootstrap, topic, records = sys.argv[1:5]
-    if what == "crowd":
-        answer = crowd(bootstrap, topic, int(records), int(sys.argv[5]))
-    else:
-        answer = {"consume": consume, "single": single}[what](bootstrap, topic, int(records))
-    print(json.dumps(answer))
+    with ThreadPoolExecutor(clients) as threads:
+        list(threads.map(client, range(clients), [warm_up] * clients))
+        latencies.clear()
+        nodes_cpu, cpu, begin = cpu_seconds(pids), time.process_time(), time.perf_counter()
+        list(threads.map(client, range(clients), [each] * clients))
+        return {
+            "records": (warm_up + each) * clients,
+            "records_per_s": len(latencies) / (time.perf_counter() - begin),
+            "client_cpu_us": (time.process_time() - cpu) / len(latencies) * 1e6,
+            "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / len(latencies) * 1e6,
+            **percentiles_ms(latencies),
+        }
 
 
 if __name__ == "__main__":
-    main()
+    main(produce_keyed, consume, single, crowd)

@@ -1,81 +1,78 @@
-"""The Python client of this platform, run as a process: one JSON object on stdout.
-
-Usage: python -m benchmarks.clients.platform WORK BOOTSTRAP TOPIC RECORDS
-WORK: produce-events, produce-blobs, consume, single, costs.
-"""
+"""Clients of this platform, with its Python library."""
 
 from __future__ import annotations
 
 import asyncio
-import gc
-import json
-import sys
 import time
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
 
-from benchmarks.events import incompressible_blobs, json_events
-from benchmarks.summary import percentile
+from benchmarks.clients.arrow import to_arrow
+from benchmarks.clients.crowd import crowd
+from benchmarks.clients.history import replay, tail
+from benchmarks.clients.one_at_a_time import one_at_a_time
+from benchmarks.clients.process import Figures, main
+from benchmarks.clients.readers import count, fan_out, seek
+from benchmarks.events import chunks, json_events, keyed_events, values_of
 from streamlog.client import Admin, Consumer, Producer
 
 SILENCE_MS = 20_000
 
 
-async def produce(
-    bootstrap: str, topic: str, records: int, values: list[bytes]
-) -> dict[str, float]:
-    """As fast as the client takes them, each acknowledged by a majority's fsync."""
-    size = sum(len(values[number % len(values)]) for number in range(len(values)))
+async def produce(bootstrap: str, topic: str, records: int, random_bytes: int = 0) -> Figures:
+    """Values without keys, as fast as the client takes them."""
+    return await _produce(bootstrap, topic, records, values_of(random_bytes))
+
+
+async def produce_keyed(bootstrap: str, topic: str, records: int) -> Figures:
+    """Events with keys, as fast as the client takes them."""
+    return await _produce(bootstrap, topic, records, keyed_events())
+
+
+async def _produce(bootstrap: str, topic: str, records: int, distinct: list[Any]) -> Figures:
     async with Producer(bootstrap) as producer:
-        await producer.send(topic, values[0])
+        await producer.send(topic, b"connected")
         begin = time.perf_counter()
-        sent = 0
-        while sent < records:
-            chunk = values[: records - sent]
+        for chunk in chunks(distinct, records):
             await producer.send_many(topic, chunk)
-            sent += len(chunk)
         await producer.flush()
-        seconds = time.perf_counter() - begin
-    per_record = size / len(values)
-    return {
-        "records": records + 1,
-        "records_per_s": records / seconds,
-        "mb_per_s": records * per_record / seconds / 1e6,
-    }
+        return {"records": records + 1, "records_per_s": records / (time.perf_counter() - begin)}
 
 
-async def consume(bootstrap: str, topic: str, records: int) -> dict[str, float]:
+async def consume(bootstrap: str, topic: str, records: int) -> Figures:
     """Read `records` from the start of all partitions."""
-    async with Admin(bootstrap) as admin:
-        description = await admin.describe_topic(topic)
     async with Consumer(bootstrap) as consumer:
-        numbers = [partition.partition for partition in description.partitions]
+        numbers = await consumer.partitions_for(topic)
         got = size = 0
         begin = time.perf_counter()
         consumer.assign([(topic, number) for number in numbers], start="earliest")
         while got < records:
             polled = await consumer.getmany(timeout_ms=SILENCE_MS, max_records=50_000)
             if not polled:
-                raise SystemExit(f"only {got} of {records} records came")
+                break
             for batch in polled.values():
                 got += len(batch)
                 size += sum([len(record.value or b"") for record in batch])
         seconds = time.perf_counter() - begin
-    return {"records": got, "records_per_s": got / seconds, "mb_per_s": size / seconds / 1e6}
+    return {"records": got, "bytes": size, "records_per_s": got / seconds}
 
 
-async def single(bootstrap: str, topic: str, records: int) -> dict[str, float]:
-    """One record at a time, each acknowledged by a majority's fsync before the next."""
-    events = json_events()
-    latencies = []
-    async with Producer(bootstrap, linger_ms=0) as producer:
-        for number in range(records + 50):
-            begin = time.perf_counter()
-            await producer.send(topic, events[number % len(events)], partition=0)
-            latencies.append(time.perf_counter() - begin)
-    warm = sorted(latencies[50:])
-    return {"p50_ms": percentile(warm, 0.5) * 1e3, "p99_ms": percentile(warm, 0.99) * 1e3}
+async def single(
+    bootstrap: str, topic: str, records: int, clients: int = 1, pids: Sequence[int] = ()
+) -> Figures:
+    """Producers with connections of their own, each one record at a time.
+
+    A key holds each to one partition, so that none connects to another node while it is timed.
+    """
+    producers = [Producer(bootstrap, linger_ms=0) for _ in range(clients)]
+    for producer in producers:
+        await producer.writer(topic)
+    senders = [partial(each.send, topic, key=b"%d" % n) for n, each in enumerate(producers)]
+    return await one_at_a_time(senders, records, pids)
 
 
-async def costs(bootstrap: str, topic: str, records: int) -> dict[str, float]:
+async def costs(bootstrap: str, topic: str, records: int) -> Figures:
     """Microseconds of CPU a record, of the calling thread: `send_nowait` alone; `async for` with
     all that the event loop does besides."""
     events = json_events()
@@ -104,26 +101,18 @@ async def costs(bootstrap: str, topic: str, records: int) -> dict[str, float]:
     return {"records": got, "send_nowait_us": spent / sent * 1e6, "async_for_us": read / got * 1e6}
 
 
-def main() -> None:
-    """Dispatch."""
-    what, bootstrap, topic, records = sys.argv[1:5]
-    count = int(records)
-    match what:
-        case "produce-events":
-            work = produce(bootstrap, topic, count, json_events())
-        case "produce-blobs":
-            work = produce(bootstrap, topic, count, incompressible_blobs())
-        case "consume":
-            work = consume(bootstrap, topic, count)
-        case "single":
-            work = single(bootstrap, topic, count)
-        case "costs":
-            work = costs(bootstrap, topic, count)
-        case _:
-            raise SystemExit(__doc__)
-    gc.freeze()
-    print(json.dumps(asyncio.run(work)))
-
-
 if __name__ == "__main__":
-    main()
+    main(
+        produce,
+        produce_keyed,
+        consume,
+        single,
+        crowd,
+        costs,
+        tail,
+        replay,
+        seek,
+        count,
+        fan_out,
+        to_arrow,
+    )

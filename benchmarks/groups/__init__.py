@@ -6,5 +6,5 @@
 | `members` | processes with members in them |
 | `changes` | a member arrives, leaves, is killed, is frozen: measured |
 | `platform`, `kafka` | the two systems |
-| `report` | the figures side by side |
+| `measure` | one group on a cluster of either |
 """

@@ -13,7 +13,7 @@ import contextlib
 import itertools
 import signal
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -58,8 +58,8 @@ class Figures:
     """Of one group, by change."""
 
     took: dict[str, list[Took]] = field(default_factory=dict)
-    commits_per_s: float | None = None
-    """Of all members together; None: not measured."""
+    commits_per_s: float = 0.0
+    """Of all members together, if the plan has commits."""
 
     def add(self, what: str, took: Took) -> None:
         """One more."""
@@ -76,7 +76,7 @@ class Plan:
     """A member arrives and leaves so often."""
     with_deaths: bool
     """One is killed, and one is frozen."""
-    with_commits: bool
+    with_commits: bool = False
     """In the end all members commit for a while."""
     within_s: float = 60.0
     """Longer is a failure."""
@@ -88,8 +88,8 @@ class Watch:
     def __init__(self, system: GroupSystem, topic: str, partitions: int) -> None:
         self._system, self._topic = system, topic
         self.reading = Reading(partitions)
-        self.committed: list[int] = []
-        """Commits of each member that made some."""
+        self.committed: list[list[int]] = []
+        """Of each member: its timed commits, its last offset, and the one that it read back."""
         self._changed = asyncio.Event()
 
     def on_line(self, kind: str, at_s: float, rest: list[str]) -> None:
@@ -102,7 +102,7 @@ class Watch:
             case "revoked":
                 self.reading.revoked(member, [int(number) for number in numbers])
             case "committed":
-                self.committed.append(int(numbers[0]))
+                self.committed.append([int(number) for number in numbers])
             case "read":
                 self.reading.read(member, int(numbers[0]), float(numbers[1]), at_s)
         self._changed.set()
@@ -130,10 +130,20 @@ class Watch:
                 f"not read again within {within_s:.0f} s: {self.reading.missing()} {words}"
             ) from None
 
-    async def all_committed(self, members: int) -> None:
-        """Wait until so many have told how often they committed."""
-        async with asyncio.timeout(10 * COMMITS_FOR_S):
-            while len(self.committed) < members:
+    async def balanced(self, members: int, within_s: float) -> None:
+        """Wait until each has its share: at first those that joined first have everything."""
+        await self._until(lambda: self.reading.is_balanced(members), within_s)
+
+    async def all_committed(self, members: int, within_s: float) -> None:
+        """Wait until so many have told how often they committed, and check that it is stored."""
+        await self._until(lambda: len(self.committed) == members, within_s)
+        for _, last, stored in self.committed:
+            if stored != last:
+                raise RuntimeError(f"offset {last} was committed, {stored} was read back")
+
+    async def _until(self, condition: Callable[[], bool], within_s: float) -> None:
+        async with asyncio.timeout(within_s):
+            while not condition():
                 self._changed.clear()
                 await self._changed.wait()
 
@@ -188,6 +198,7 @@ async def measure_changes(
     try:
         watch.reading.begin(time.monotonic())
         await crowd.tell("go")
+        await watch.balanced(plan.members, plan.within_s)
         await watch.all_read(plan.within_s, [crowd])
         await watch.everything_is_read(plan.within_s, [crowd])
         for _ in range(plan.arrivals):
@@ -205,8 +216,8 @@ async def measure_changes(
                 await gone(what, change)
         if plan.with_commits:
             await crowd.say("commit")
-            await watch.all_committed(plan.members)
-            figures.commits_per_s = sum(watch.committed) / COMMITS_FOR_S
+            await watch.all_committed(plan.members, plan.within_s)
+            figures.commits_per_s = sum(count for count, _, _ in watch.committed) / COMMITS_FOR_S
     finally:
         canaries.cancel()
         await crowd.end()

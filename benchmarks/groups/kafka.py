@@ -34,16 +34,16 @@ class Variant:
     """Of the group."""
 
 
-NEW = Variant("new protocol", "consumer", {"consumer.session.timeout.ms": str(SESSION_MS)})
+NEW = Variant("new", "consumer", {"consumer.session.timeout.ms": str(SESSION_MS)})
 NEW_FASTEST = Variant(
-    f"new protocol, heartbeat {HEARTBEAT_MS_MIN} ms",
+    f"new-{HEARTBEAT_MS_MIN}ms",
     "consumer",
     {
         "consumer.session.timeout.ms": str(SESSION_MS),
         "consumer.heartbeat.interval.ms": str(HEARTBEAT_MS_MIN),
     },
 )
-CLASSIC = Variant("classic protocol", "classic", {})
+CLASSIC = Variant("classic", "classic", {})
 
 
 class KafkaGroups:

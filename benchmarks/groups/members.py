@@ -8,7 +8,9 @@ A member process says on its standard output, one line each, with the time in se
     revoked TIME MEMBER PARTITION...
     read TIME MEMBER PARTITION PRODUCED
     leaving TIME MEMBER             just before it leaves cleanly, told "leave"
-    committed TIME MEMBER COUNT     so many commits in COMMITS_FOR_S, told "commit"
+    committed TIME MEMBER COUNT LAST STORED
+                                    told "commit": so many commits in COMMITS_FOR_S, the last
+                                    offset that it committed, and the one that it read back
 
 and ends when its standard input does.
 """
@@ -24,6 +26,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 LINE_BYTES_MAX = 1 << 20
+COMMITS_WARM_UP_S = 3.0
 COMMITS_FOR_S = 5.0
 
 OnLine = Callable[[str, float, list[str]], None]

@@ -8,6 +8,7 @@ of CLOCK_MONOTONIC, which all processes of a machine share.
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, field
 
 
@@ -91,6 +92,11 @@ class Reading:
             return True
         mine = sum(1 for owner in self.owner.values() if owner == change.joined)
         return mine >= change.part
+
+    def is_balanced(self, members: int) -> bool:
+        """So many members each own their share of the partitions."""
+        owned = Counter(self.owner.values())
+        return len(owned) == members and min(owned.values()) >= self.partitions // members
 
     def missing(self) -> str:
         """What is missing, for an error."""

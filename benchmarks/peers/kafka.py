@@ -6,226 +6,145 @@ Maven. Brokers run with Kafka's defaults (no fsync), replication 3, min.insync.r
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
+import base64
+import csv
 import re
-import shutil
-import signal
-import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Self
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
+from benchmarks.clients.process import Figures
+from benchmarks.events import values_of
+from benchmarks.groups.kafka import BROKER_SETTINGS
+from benchmarks.peers.peer import CACHE, Peer, require
+from benchmarks.processes import output_of
+from benchmarks.system import REPLICAS
+
 CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
-CLIENT_PORT = 19_092
-CONTROLLER_PORT = 29_091
 HEAP_MB = 768
-READY_WITHIN_S = 60.0
+LIBS = CACHE / "kafka-libs"
+JAVA = ("java", "-cp", f"{LIBS}/*")
 
 
-class PeerUnavailable(Exception):
-    """The peer can not be run here; the message says what is missing."""
+class Kafka(Peer):
+    """Brokers that are also the controllers."""
 
+    name = "Kafka"
+    clients = "kafka"
 
-def jars(cache: Path) -> Path:
-    """The directory of Kafka's jars. Raises PeerUnavailable."""
-    for tool in ("java", "mvn"):
-        if shutil.which(tool) is None:
-            raise PeerUnavailable(f"Kafka needs {tool}: apt-get install openjdk-17-jre maven")
-    target = (cache / "kafka-libs").resolve()  # Maven takes it relative to the pom
-    if not any(target.glob("kafka_*.jar")):
-        pom = Path(__file__).with_name("kafka-pom.xml")
-        goal = ["dependency:copy-dependencies", f"-DoutputDirectory={target}"]
-        done = subprocess.run(
-            ["mvn", "-q", "-B", "-f", str(pom), *goal], capture_output=True, text=True, check=False
-        )
-        if done.returncode:
-            raise PeerUnavailable(f"Maven could not bring Kafka: {done.stdout[-500:]}")
-    return target
+    async def _install(self) -> None:
+        require("java", "Java 17 or newer")
+        if not any(LIBS.glob("kafka_*.jar")):
+            require("mvn", "Maven")
+            pom = Path(__file__).with_name("kafka-pom.xml")
+            goal = ["dependency:copy-dependencies", f"-DoutputDirectory={LIBS}"]
+            await output_of("Maven", ["mvn", "-q", "-B", "-f", str(pom), *goal])
 
-
-class KafkaCluster:
-    """Three brokers, each also a controller."""
-
-    def __init__(
-        self,
-        libs: Path,
-        directory: Path,
-        brokers: int = 3,
-        settings: Mapping[str, object] | None = None,
-    ) -> None:
-        """`settings`: of the brokers, besides those that a cluster of this size needs."""
-        self._libs = libs
-        self._settings = settings or {}
-        self._directory = directory
-        self._count = brokers
-        self.processes: list[subprocess.Popen[bytes]] = []
-
-    @property
-    def bootstrap(self) -> str:
-        """Of all brokers."""
-        return ",".join(f"127.0.0.1:{CLIENT_PORT + i}" for i in range(self._count))
-
-    def __enter__(self) -> Self:
-        """Format, start, and wait until every broker answers metadata."""
-        shutil.rmtree(self._directory, ignore_errors=True)
-        self._directory.mkdir(parents=True)
-        try:
-            for number in range(1, self._count + 1):
-                self._start(number)
-            self._await_ready()
-        except BaseException:
-            self.stop()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Stop."""
-        self.stop()
-
-    def _start(self, number: int) -> None:
-        properties = self._directory / f"{number}.properties"
-        properties.write_text(self._properties(number))
-        java = ["java", "-cp", f"{self._libs}/*"]
-        subprocess.run(
-            [*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(properties)],
-            check=True,
-            capture_output=True,
-        )
-        heap = [f"-Xms{HEAP_MB}m", f"-Xmx{HEAP_MB}m", "-XX:+UseG1GC"]
-        log = (self._directory / f"{number}.log").open("wb")
-        command = [java[0], *heap, *java[1:], "kafka.Kafka", str(properties)]
-        self.processes.append(subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT))
-        log.close()
-
-    def _properties(self, number: int) -> str:
-        replicas = min(self._count, 3)
-        in_sync = 2 if replicas > 1 else 1
-        voters = ",".join(f"{i}@127.0.0.1:{CONTROLLER_PORT + i}" for i in range(1, self._count + 1))
-        lines = {
+    async def _configure(self, number: int) -> Sequence[str]:
+        address, controllers = self._addresses[number], self._internal_addresses
+        settings = {
             "process.roles": "broker,controller",
             "node.id": number,
-            "controller.quorum.voters": voters,
-            "listeners": f"PLAINTEXT://127.0.0.1:{CLIENT_PORT + number - 1},"
-            f"CONTROLLER://127.0.0.1:{CONTROLLER_PORT + number}",
-            "advertised.listeners": f"PLAINTEXT://127.0.0.1:{CLIENT_PORT + number - 1}",
+            "controller.quorum.voters": ",".join(f"{n}@{at}" for n, at in controllers.items()),
+            "listeners": f"PLAINTEXT://{address},CONTROLLER://{controllers[number]}",
+            "advertised.listeners": f"PLAINTEXT://{address}",
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
-            "log.dirs": self._directory / f"data{number}",
-            "offsets.topic.replication.factor": replicas,
-            "transaction.state.log.replication.factor": replicas,
-            "transaction.state.log.min.isr": in_sync,
-            "share.coordinator.state.topic.replication.factor": replicas,
-            "share.coordinator.state.topic.min.isr": in_sync,
-            "min.insync.replicas": in_sync,
-            "default.replication.factor": replicas,
-            **self._settings,
+            "log.dirs": self.directory / f"data{number}",
+            "min.insync.replicas": 2,
+            "auto.create.topics.enable": "false",
+            **BROKER_SETTINGS,
         }
-        return "".join(f"{key}={value}\n" for key, value in lines.items())
+        path = self.directory / f"{number}.properties"
+        path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+        await _tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path))
+        heap = [f"-Xms{HEAP_MB}m", f"-Xmx{HEAP_MB}m", "-XX:+UseG1GC"]
+        return [*JAVA, *heap, "kafka.Kafka", str(path)]
 
-    def _await_ready(self) -> None:
-        """Poll metadata until all brokers are in it."""
-        admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-        deadline = time.monotonic() + READY_WITHIN_S
-        while time.monotonic() < deadline:
-            for number, process in enumerate(self.processes, 1):
-                if process.poll() is not None:
-                    raise PeerUnavailable(
-                        f"Kafka broker {number} ended with {process.returncode}: see "
-                        f"{self._directory / f'{number}.log'}"
-                    )
-            with contextlib.suppress(KafkaException):  # not up yet, whatever it says
-                if len(admin.list_topics(timeout=2).brokers) == self._count:
-                    return
-            time.sleep(0.2)
-        raise PeerUnavailable(f"Kafka's brokers were not ready within {READY_WITHIN_S:.0f} s")
+    async def _is_ready(self) -> bool:
+        try:
+            metadata = await asyncio.to_thread(self._admin().list_topics, timeout=2)
+        except KafkaException:
+            return False
+        return len(metadata.brokers) == self.nodes
 
-    def create_topic(self, name: str, partitions: int) -> None:
-        """Create, and wait until every partition has a leader."""
-        admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-        topic = NewTopic(name, num_partitions=partitions, replication_factor=min(self._count, 3))
-        admin.create_topics([topic])[name].result(60)
-        self.await_leaders(name, partitions, without=None)
+    def _admin(self) -> AdminClient:
+        return AdminClient({"bootstrap.servers": self._addresses[1], "log_level": 0})
 
-    def delete_topic(self, name: str) -> None:
-        """Delete."""
-        admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-        admin.delete_topics([name])[name].result(60)
+    async def create_topic(self, topic: str, partitions: int) -> None:
+        admin = self._admin()
+        new = NewTopic(topic, num_partitions=partitions, replication_factor=REPLICAS)
+        await asyncio.wrap_future(admin.create_topics([new])[topic])
+        await self._await_leaders(topic)
+        # The metadata names leaders long before the brokers have made their logs.
+        while len(list(self.directory.glob(f"data*/{topic}-*[0-9]"))) < partitions * REPLICAS:
+            await asyncio.sleep(0.2)
 
-    def await_leaders(self, name: str, partitions: int, without: int | None) -> float:
-        """Seconds until every partition has a leader other than broker `without`."""
-        servers = [f"127.0.0.1:{CLIENT_PORT + i}" for i in range(self._count) if i + 1 != without]
-        admin = AdminClient({"bootstrap.servers": ",".join(servers), "log_level": 0})
-        begin = time.monotonic()
-        while time.monotonic() - begin < READY_WITHIN_S:
-            found = admin.list_topics(name, timeout=5).topics[name].partitions
-            led = [p for p in found.values() if p.leader not in {-1, without}]
-            if len(led) == partitions:
-                return time.monotonic() - begin
-            time.sleep(0.02)
-        raise PeerUnavailable(f"Kafka had no leaders for {name} within {READY_WITHIN_S:.0f} s")
+    async def delete_topic(self, topic: str) -> None:
+        admin = self._admin()
+        await asyncio.wrap_future(admin.delete_topics([topic])[topic])
 
-    def kill(self, number: int) -> None:
-        """SIGKILL broker `number` (from 1)."""
-        self.processes[number - 1].send_signal(signal.SIGKILL)
-        self.processes[number - 1].wait()
+    async def fail_over(self, topic: str) -> float:
+        """Kill broker 2; seconds until others lead all partitions."""
+        begin = time.perf_counter()
+        self._processes[2].kill()
+        await self._await_leaders(topic, without=2)
+        return time.perf_counter() - begin
 
-    def stop(self) -> None:
-        """End all brokers."""
-        for process in self.processes:
-            process.kill()
-        for process in self.processes:
-            process.wait()
-        self.processes.clear()
+    async def _await_leaders(self, topic: str, without: int = -1) -> None:
+        admin = self._admin()
+        while True:
+            metadata = await asyncio.to_thread(admin.list_topics, topic, timeout=30)
+            partitions = metadata.topics[topic].partitions.values()
+            if partitions and all(each.leader not in {-1, without} for each in partitions):
+                return
+            await asyncio.sleep(0.02)
 
-    def memory_mb(self) -> float:
-        """Resident memory of the largest broker, MB."""
-        return max(resident_mb(p.pid) for p in self.processes if p.poll() is None)
-
-    def produce_with_java(
-        self, topic: str, records: int, *, payload: Path | None, record_bytes: int, codec: str
-    ) -> tuple[float, float]:
-        """Kafka's ProducerPerformance: (records/s, MB/s), acks from all in-sync replicas."""
-        size = (
-            ["--payload-file", str(payload)]
-            if payload is not None
-            else ["--record-size", str(record_bytes)]
-        )
-        command = [
-            "java",
-            "-cp",
-            f"{self._libs}/*",
-            "-Xmx512m",
+    async def produce(self, topic: str, records: int, random_bytes: int = 0) -> Figures:
+        """By ProducerPerformance. It gets its values from a file: making them would be timed."""
+        values = values_of(random_bytes)
+        if random_bytes:  # The file is lines of text. Uncompressed, these cost what any bytes do.
+            values = [base64.b64encode(value)[:random_bytes] for value in values]
+        payload = self.directory / "values.txt"
+        payload.write_bytes(b"\n".join(values) + b"\n")
+        output = await _tool(
             "org.apache.kafka.tools.ProducerPerformance",
-            "--topic",
-            topic,
-            "--num-records",
-            str(records),
-            "--throughput",
-            "-1",
-            *size,
+            f"--topic={topic}",
+            f"--num-records={records}",
+            "--throughput=-1",
+            f"--payload-file={payload}",
             "--producer-props",
             f"bootstrap.servers={self.bootstrap}",
             "acks=all",
-            f"compression.type={codec}",
+            f"compression.type={'none' if random_bytes else 'zstd'}",
+            "compression.zstd.level=1",
             "batch.size=262144",
             "linger.ms=5",
-        ]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        found = re.findall(r"([\d.]+) records/sec \(([\d.]+) MB/sec\)", done.stdout)
-        if done.returncode or not found:
-            raise PeerUnavailable(f"ProducerPerformance failed: {done.stdout[-300:]}{done.stderr}")
-        rate, megabytes = found[-1]
-        return float(rate), float(megabytes)
+        )
+        rate = re.findall(r"([\d.]+) records/sec", output)[-1]
+        return {"records": records, "records_per_s": float(rate)}
+
+    async def consume_with_java(self, topic: str, records: int) -> Figures:
+        """By ConsumerPerformance, without the time that it takes to start and join its group."""
+        output = await _tool(
+            "org.apache.kafka.tools.ConsumerPerformance",
+            f"--bootstrap-server={self.bootstrap}",
+            f"--topic={topic}",
+            f"--messages={records}",
+            "--timeout=30000",
+        )
+        lines = [line for line in output.splitlines() if ", " in line]
+        (row,) = csv.DictReader(lines[-2:], skipinitialspace=True)
+        return {
+            "records": int(row["data.consumed.in.nMsg"]),
+            "records_per_s": float(row["fetch.nMsg.sec"]),
+        }
 
 
-def resident_mb(pid: int) -> float:
-    """Resident memory of a process, MB."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("VmRSS:"):
-            return int(line.split()[1]) / 1_024
-    return 0.0
+async def _tool(name: str, *arguments: str) -> str:
+    return await output_of(name, [*JAVA, "-Xmx512m", "-Duser.language=en", name, *arguments])

@@ -53,7 +53,7 @@ def metric(operations: str, name: str) -> float:
 async def test_idle_connections_do_not_disturb_busy_ones(tmp_path: Path) -> None:
     """A small form of `python -m benchmarks.connections`: every call of every client is answered."""
     figures = await measure(tmp_path, idle=300, busy=50, records=500, rest_s=0.1)
-    assert figures.beside["records"] == figures.alone["records"] == 550
+    assert figures.beside["records"] == figures.alone["records"] == 600
 
 
 async def test_connections_above_the_limit_are_turned_away(

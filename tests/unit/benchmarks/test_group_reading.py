@@ -1,10 +1,8 @@
-"""When the benchmark says that everybody reads again, and how it shows the figures."""
+"""When the benchmark says that everybody reads again."""
 
 from __future__ import annotations
 
-from benchmarks.groups.changes import Figures, Took
 from benchmarks.groups.reading import Reading
-from benchmarks.groups.report import report
 
 
 def settled() -> Reading:
@@ -64,40 +62,11 @@ def test_a_member_that_is_gone() -> None:
     assert (change.moved, change.read_again_s) == (3, 10.8)
 
 
-def test_the_figures_side_by_side() -> None:
-    """Medians, ratios, goals, and who failed."""
-    ours, peer = Figures(commits_per_s=3_000), Figures(commits_per_s=1_000)
-    for seconds in (0.3, 0.1, 0.11):
-        ours.add("arrives", Took(seconds, 9, 0.01))
-    ours.add("leaves", Took(0.4, 9, 0.02))
-    peer.add("arrives", Took(5.5, 9, 0.3))
-    lines = report("group of 3", ours, {"old": peer, "new": "gave up: no"}).splitlines()
-    assert lines[0].split() == ["group", "of", "3", "ours", "old", "goal"]
-    assert lines[1].split() == [
-        "a",
-        "member",
-        "arrives",
-        "[s]",
-        "0.11",
-        "5.5",
-        "(50.0",
-        "×)",
-        "≤",
-        "0.2",
-        "ok",
-    ]
-    assert lines[2].split() == [
-        "a",
-        "member",
-        "leaves",
-        "cleanly",
-        "[s]",
-        "0.4",
-        "–",
-        "≤",
-        "0.2",
-        "short",
-    ]
-    assert "3,000  1,000 (3.0 ×)" in lines[3]
-    assert lines[4] == "new: gave up: no"
-    assert lines[5].endswith("a record took at most 0.02 s meanwhile")
+def test_a_group_is_balanced_when_each_member_has_its_share():
+    reading = Reading(4)
+    reading.assigned("a", [0, 1, 2, 3])
+    assert not reading.is_balanced(2)
+    reading.assigned("b", [0])
+    assert not reading.is_balanced(2)
+    reading.assigned("b", [1])
+    assert reading.is_balanced(2)

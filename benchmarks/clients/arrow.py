@@ -1,0 +1,37 @@
+"""History into an Arrow table, and batch by batch."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Awaitable, Callable
+from statistics import median
+
+from benchmarks.clients.process import Figures
+from benchmarks.system import counted
+from streamlog.client import Client
+
+ROUNDS = 3
+
+
+async def to_arrow(bootstrap: str, topic: str, records: int, threads: int) -> Figures:
+    """Records a second, with this process held to as many cores as it has `threads`."""
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:threads])
+
+    async def table() -> int:
+        return len(await client.read(topic).to_arrow(threads=threads))
+
+    async def batches() -> int:
+        return sum([len(each) async for each in client.read(topic).iter_arrow(threads=threads)])
+
+    async def rate(read: Callable[[], Awaitable[int]]) -> float:
+        begin = time.perf_counter()
+        counted({"records": await read()}, records)
+        return records / (time.perf_counter() - begin)
+
+    async with Client(bootstrap) as client:
+        await batches()  # imports pyarrow
+        return {
+            f"{read.__name__}_{threads}": median([await rate(read) for _ in range(ROUNDS)])
+            for read in (table, batches)
+        }

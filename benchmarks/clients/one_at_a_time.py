@@ -1,0 +1,45 @@
+"""The loop of asyncio clients that await each acknowledgement before they send the next record."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+
+from benchmarks.clients.process import Figures
+from benchmarks.events import json_events
+from benchmarks.processes import cpu_seconds
+from benchmarks.summary import percentiles_ms
+
+Send = Callable[[bytes], Awaitable[object]]
+
+
+def shares(records: int, clients: int) -> tuple[int, int]:
+    """How many records each client sends to connect and warm up, and how many are then timed."""
+    each = max(1, records // clients)
+    return max(1, each // 4), each
+
+
+async def one_at_a_time(clients: Sequence[Send], records: int, pids: Sequence[int] = ()) -> Figures:
+    """Rate over all clients, latencies, and CPU a record here and in the nodes `pids`."""
+    values = json_events()
+    warm_up, each = shares(records, len(clients))
+    latencies: list[float] = []
+
+    async def client(number: int, count: int) -> None:
+        for index in range(number * count, (number + 1) * count):
+            begin = time.perf_counter()
+            await clients[number](values[index % len(values)])
+            latencies.append(time.perf_counter() - begin)
+
+    await asyncio.gather(*(client(number, warm_up) for number in range(len(clients))))
+    latencies.clear()
+    nodes_cpu, cpu, begin = cpu_seconds(pids), time.process_time(), time.perf_counter()
+    await asyncio.gather(*(client(number, each) for number in range(len(clients))))
+    return {
+        "records": (warm_up + each) * len(clients),
+        "records_per_s": len(latencies) / (time.perf_counter() - begin),
+        "client_cpu_us": (time.process_time() - cpu) / len(latencies) * 1e6,
+        "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / len(latencies) * 1e6,
+        **percentiles_ms(latencies),
+    }

@@ -1,0 +1,44 @@
+"""A function of a client module, called in a process of its own: both ends of that call.
+
+By hand: python -m benchmarks.clients.MODULE FUNCTION '{"bootstrap": "…", "topic": "…", …}'
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import json
+import os
+import resource
+import sys
+from collections.abc import Callable
+
+from benchmarks.processes import output_of
+
+Figures = dict[str, float]
+"""By name. A client's "records" are all that it wrote or read, those of its warm-up included."""
+
+
+async def call(module: str, function: str, **arguments: object) -> Figures:
+    """What the function returns. Raises RuntimeError when it fails."""
+    command = [sys.executable, "-m", f"benchmarks.clients.{module}"]
+    output = await output_of(f"{module}.{function}", [*command, function, json.dumps(arguments)])
+    figures: Figures = json.loads(output.splitlines()[-1])
+    return figures
+
+
+def main(*functions: Callable[..., object]) -> None:
+    """Call the one that the command line names, print its result, and exit at once.
+
+    Clients may be left open: grpcio looks at all tasks for each channel that it closes, which takes
+    a minute for a thousand clients.
+    """
+    name, arguments = sys.argv[1:]
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    gc.freeze()
+    result = {each.__name__: each for each in functions}[name](**json.loads(arguments))
+    if asyncio.iscoroutine(result):
+        result = asyncio.Runner().run(result)
+    print(json.dumps(result), flush=True)
+    os._exit(0)

@@ -1,0 +1,76 @@
+"""What peers share: a cache of downloads, and server processes with their logs."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import subprocess
+import time
+from abc import abstractmethod
+from collections.abc import Sequence
+from pathlib import Path
+
+from benchmarks.system import System
+from streamlog.cli.node.local_cluster import HOST, free_ports
+
+CACHE = Path(__file__).resolve().parents[2] / "var" / "cache"
+READY_WITHIN_S = 90.0
+
+
+def require(tool: str, package: str) -> None:
+    """Raises RuntimeError unless the tool is installed."""
+    if shutil.which(tool) is None:
+        raise RuntimeError(f"{tool} is missing; install {package}")
+
+
+class Peer(System):
+    """Servers 1 to `nodes`, each with an address for clients and one for the other servers."""
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, nodes)
+        addresses = [f"{HOST}:{port}" for port in free_ports(2 * nodes)]
+        self._addresses = dict(enumerate(addresses[:nodes], 1))
+        self._internal_addresses = dict(enumerate(addresses[nodes:], 1))
+        self._processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.bootstrap = ",".join(self._addresses.values())
+
+    @abstractmethod
+    async def _install(self) -> None:
+        """Bring it into the cache, unless it is there. Raises RuntimeError."""
+
+    @abstractmethod
+    async def _configure(self, number: int) -> Sequence[str]:
+        """Write a server's files; the command that starts it."""
+
+    @abstractmethod
+    async def _is_ready(self) -> bool:
+        """All servers are in the cluster."""
+
+    async def start(self) -> None:
+        await self._install()
+        for number in self._addresses:
+            self._spawn(number, await self._configure(number))
+        deadline = time.monotonic() + READY_WITHIN_S
+        while not await self._is_ready():
+            for number, process in self._processes.items():
+                if process.poll() is not None:
+                    log = (self.directory / f"{number}.log").read_text(errors="replace")
+                    raise RuntimeError(f"server {number} ended: {log[-500:]}")
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"its servers were not ready within {READY_WITHIN_S:.0f} s")
+            await asyncio.sleep(0.2)
+
+    def _spawn(self, number: int, command: Sequence[str]) -> None:
+        with (self.directory / f"{number}.log").open("wb") as log:
+            # A session each, as our nodes have: Linux may share the CPU by sessions.
+            self._processes[number] = subprocess.Popen(
+                command, stdout=log, stderr=log, start_new_session=True
+            )
+
+    def stop(self) -> None:
+        for process in self._processes.values():
+            process.kill()
+            process.wait()
+
+    def pids(self) -> list[int]:
+        return [each.pid for each in self._processes.values() if each.poll() is None]

@@ -1,0 +1,92 @@
+"""This platform as a system under test: a majority fsyncs before each acknowledgement."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from benchmarks.system import REPLICAS, System
+from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.client import Admin, compiled
+
+POLL_S = 0.02
+POLL_S_A_PARTITION = 25e-6
+"""Describing thousands of partitions without a pause would delay their elections."""
+
+
+class Platform(System):
+    """Nodes with their default settings."""
+
+    name = "ours"
+    clients = "platform"
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, nodes)
+        self._cluster = LocalCluster(directory, nodes)
+        self.bootstrap = self._cluster.bootstrap
+
+    async def start(self) -> None:
+        await self._cluster.start()
+
+    def stop(self) -> None:
+        self._cluster.kill_all()
+
+    def pids(self) -> list[int]:
+        return self._cluster.pids()
+
+    async def create_topic(
+        self, topic: str, partitions: int, config: Mapping[str, str] | None = None
+    ) -> None:
+        async with Admin(self.bootstrap) as admin:
+            await admin.create_topic(
+                topic, partitions=partitions, replication_factor=REPLICAS, config=config
+            )
+            await _await_leaders(admin, topic)
+
+    async def delete_topic(self, topic: str) -> None:
+        async with Admin(self.bootstrap) as admin:
+            await admin.delete_topic(topic)
+
+    async def fail_over(self, topic: str) -> float:
+        """Kill node 2; seconds until others lead all partitions."""
+        async with Admin(self._cluster.addresses[1]) as admin:
+            await admin.describe_topic(topic)
+            begin = time.perf_counter()
+            self._cluster.kill(2)
+            await _await_leaders(admin, topic, without=2)
+            return time.perf_counter() - begin
+
+    async def restart(self, topic: str) -> float:
+        """Kill all nodes and start them; seconds until all partitions are led."""
+        self.stop()
+        begin = time.perf_counter()
+        await self.start()
+        async with Admin(self.bootstrap) as admin:
+            await _await_leaders(admin, topic)
+        return time.perf_counter() - begin
+
+    def evict_segments(self) -> None:
+        """Drop the segment files from the page cache, as time does with old ones."""
+        os.sync()
+        for path in self.directory.glob("node-*/**/*.segment"):
+            with path.open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+async def _await_leaders(admin: Admin, topic: str, without: int = 0) -> None:
+    while True:
+        partitions = (await admin.describe_topic(topic)).partitions
+        if all(each.leader_node_id not in {0, without} for each in partitions):
+            return
+        await asyncio.sleep(max(POLL_S, POLL_S_A_PARTITION * len(partitions)))
+
+
+def conditions() -> str:
+    """What figures depend on."""
+    python = f"Python {sys.version_info.major}.{sys.version_info.minor}"
+    codec = f"off ({compiled.why_not})" if compiled.codec is None else "on"
+    return f"{len(os.sched_getaffinity(0))} cores, {python}, compiled codec {codec}"

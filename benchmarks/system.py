@@ -1,0 +1,115 @@
+"""What workloads need of a system under test: a cluster on loopback, and its clients."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+import time
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import ClassVar, Self
+
+from benchmarks.clients.process import Figures, call
+from benchmarks.processes import cpu_seconds, resident_mb
+
+REPLICAS = 3
+IDLE_CORES = 0.4
+"""Nodes that use less together are done with what came before."""
+IDLE_FOR_S = 0.25
+IDLE_WITHIN_S = 8.0
+
+
+class System(ABC):
+    """A cluster. Its methods wait for as long as it takes: callers set the timeouts."""
+
+    name: ClassVar[str]
+    clients: ClassVar[str]
+    """Its module in `benchmarks.clients`."""
+    bulk_share: ClassVar[float] = 1.0
+    """Of the records of a bulk workload, for a system that would take minutes for all."""
+    bootstrap: str
+    """Addresses of the nodes in order, with commas between them."""
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        self.directory, self.nodes = directory, nodes
+
+    @classmethod
+    @asynccontextmanager
+    async def running(cls, nodes: int = 3) -> AsyncIterator[Self]:
+        """A new cluster; neither processes nor data are left of it afterwards."""
+        with tempfile.TemporaryDirectory(prefix="streamlog-bench-") as scratch:
+            system = cls(Path(scratch), nodes)
+            try:
+                await system.start()
+                yield system
+            finally:
+                system.stop()
+
+    @abstractmethod
+    async def start(self) -> None:
+        """Start all nodes, and wait until they serve."""
+
+    @abstractmethod
+    def stop(self) -> None:
+        """Kill all nodes."""
+
+    @abstractmethod
+    def pids(self) -> list[int]:
+        """Of the nodes that run."""
+
+    @abstractmethod
+    async def create_topic(self, topic: str, partitions: int) -> None:
+        """Create it, and wait until every partition has a leader."""
+
+    @abstractmethod
+    async def delete_topic(self, topic: str) -> None:
+        """Delete it."""
+
+    @asynccontextmanager
+    async def topic(self, topic: str, partitions: int) -> AsyncIterator[str]:
+        """A new topic on idle nodes, for the length of the block."""
+        await self.create_topic(topic, partitions)
+        await self.settle()
+        yield topic
+        await self.delete_topic(topic)
+
+    async def settle(self) -> None:
+        """Wait until the disk and, if that takes no more than some seconds, the nodes are idle."""
+        await asyncio.to_thread(os.sync)
+        deadline = time.monotonic() + IDLE_WITHIN_S
+        while sum(await self.cores_used(IDLE_FOR_S)) > IDLE_CORES and time.monotonic() < deadline:
+            pass
+
+    async def cores_used(self, seconds: float) -> list[float]:
+        """By each node, in the next `seconds`."""
+        before = {pid: cpu_seconds([pid]) for pid in self.pids()}
+        await asyncio.sleep(seconds)
+        return [(cpu_seconds([pid]) - spent) / seconds for pid, spent in before.items()]
+
+    def memory_mb(self) -> float:
+        """Resident memory of the largest node."""
+        return max(map(resident_mb, self.pids()))
+
+    async def client(self, function: str, topic: str, **arguments: object) -> Figures:
+        """Run a function of its client module, in a process of its own."""
+        return await call(
+            self.clients, function, bootstrap=self.bootstrap, topic=topic, **arguments
+        )
+
+    async def produce(self, topic: str, records: int, random_bytes: int = 0) -> Figures:
+        """In bulk: JSON events, or random values of `random_bytes` each."""
+        return await self.client("produce", topic, records=records, random_bytes=random_bytes)
+
+    async def read_back(self, topic: str, written: float) -> Figures:
+        """Consume from the start. Raises RuntimeError unless `written` records come."""
+        return counted(await self.client("consume", topic, records=int(written)), written)
+
+
+def counted(read: Figures, written: float) -> Figures:
+    """A reader's figures. Raises RuntimeError unless it got as many records as were written."""
+    if read["records"] != written:
+        raise RuntimeError(f"{read['records']:,.0f} records were read, {written:,.0f} were written")
+    return read

@@ -5,6 +5,10 @@ what it agreed to of each peer's set. While version and hash agree a heartbeat i
 message and touches no group. Only groups of the agreed set are kept alive by it: a leader that
 died with its process, or stepped down, is not covered by its node's later heartbeats
 (CockroachDB issue 6107).
+
+The whole set is sent until the receiver has agreed to some version of it; from then on only what
+changed since the version agreed to last. The hash proves that both came to the same set. A receiver
+that did not (it began anew, or is of a release that knows no changes) asks for the whole set.
 """
 
 from __future__ import annotations
@@ -12,11 +16,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from replication.transport.messages import Heartbeat, HeartbeatAnswer, LedGroup
-from replication.types import GroupId, ReplicaId, Term
+from replication.types import NO_TERM, GroupId, ReplicaId, Term
 
 _MASK = (1 << 64) - 1
 _REFUSED_MAX = 4_096
 """Refusals in one answer; the rest follows as these are settled."""
+_REMOVED_MAX = 4_096
+"""Removals that are kept for a peer that does not answer; beyond, it gets the whole set."""
 
 
 def mix(group_id: GroupId, term: Term) -> int:
@@ -36,16 +42,19 @@ class LedSet:
     """Sender's side, towards one peer.
 
     Invariant: `_hash` is `hash_of` the set; `_version` grows with each change and is 0 only
-    while nothing was ever led; `refused` is a part of the set.
+    while nothing was ever led; `refused` is a part of the set; `_changed` has at most
+    _REMOVED_MAX groups more than the set.
     """
 
-    __slots__ = ("_agreed", "_groups", "_hash", "_version", "refused")
+    __slots__ = ("_agreed", "_changed", "_groups", "_hash", "_version", "refused")
 
     def __init__(self) -> None:
         self._groups: dict[GroupId, LedGroup] = {}
         self._version = 0
         self._hash = 0
         self._agreed = 0
+        self._changed: dict[GroupId, int] = {}
+        """Groups that changed after version `_agreed`, with the version of their last change."""
         self.refused: dict[GroupId, Term] = {}
         """Groups that the peer said it does not follow, with its own term of each."""
 
@@ -67,29 +76,35 @@ class LedSet:
             self._hash -= mix(group_id, known.term)
         self._groups[group_id] = LedGroup(group_id, term, leader)
         self._hash = (self._hash + mix(group_id, term)) & _MASK
-        self._version += 1
-        self.refused.pop(group_id, None)
+        self._note_change(group_id)
 
     def remove(self, group_id: GroupId) -> None:
         """It does not any more, or the peer has none."""
         known = self._groups.pop(group_id, None)
         if known is not None:
             self._hash = (self._hash - mix(group_id, known.term)) & _MASK
-            self._version += 1
-            self.refused.pop(group_id, None)
+            self._note_change(group_id)
+
+    def _note_change(self, group_id: GroupId) -> None:
+        self._version += 1
+        self._changed[group_id] = self._version
+        self.refused.pop(group_id, None)
+        if len(self._changed) > len(self._groups) + _REMOVED_MAX:
+            self._agreed, self._changed = 0, {}
 
     def heartbeat(self, boot_id: int) -> Heartbeat:
-        """What to send now: the whole set after a change, and until it was agreed to."""
-        groups = None if self._agreed == self._version else tuple(self._groups.values())
-        return Heartbeat(boot_id, self._version, self._hash, groups)
+        """What to send now."""
+        if self._version and not self._agreed:
+            return Heartbeat(boot_id, self._version, self._hash, tuple(self._groups.values()))
+        changes = tuple(self._groups.get(g) or LedGroup(g, NO_TERM) for g in self._changed)
+        return Heartbeat(boot_id, self._version, self._hash, None, changes=changes)
 
     def answered(self, answer: HeartbeatAnswer) -> list[GroupId]:
         """Take an answer; returns the groups that are newly refused or no longer."""
-        if answer.agreed_set_version != self._version:
-            if answer.agreed_set_version == 0:
-                self._agreed = 0
+        self._agreed = agreed = answer.agreed_set_version
+        self._changed = {g: version for g, version in self._changed.items() if version > agreed}
+        if agreed != self._version:
             return []
-        self._agreed = self._version
         if not answer.refused and not self.refused:
             return []
         refused = {r.group_id: r.term for r in answer.refused if r.group_id in self._groups}
@@ -123,22 +138,28 @@ class FollowedSet:
             and heartbeat.set_hash == self.set_hash
         )
 
-    def agree(self, heartbeat: Heartbeat, groups: tuple[LedGroup, ...]) -> list[GroupId]:
-        """Take the whole set; every group of it starts refused, except those followed in the same
-        term already. Returns the groups that were followed and are so no more."""
-        claimed = {led.group_id: led for led in groups}
-        dropped = []
-        kept: dict[GroupId, LedGroup] = {}
-        for group_id, before in self.followed.items():
-            if claimed.get(group_id) == before:
-                kept[group_id] = before
-            else:
-                dropped.append(group_id)
+    def agree(self, heartbeat: Heartbeat) -> list[GroupId] | None:
+        """Come to the heartbeat's set; what is new in it starts refused. Returns the groups that
+        were followed and are so no more; None, with nothing changed: the whole set is needed."""
+        changes = {led.group_id: led for led in heartbeat.groups or heartbeat.changes}
+        if heartbeat.groups is not None or not heartbeat.set_version:
+            gone = [g for g in (*self.followed, *self.refused) if g not in changes]
+            changes.update((g, LedGroup(g, NO_TERM)) for g in gone)
+        changes = {g: led for g, led in changes.items() if led != self._find(g)}
+        old = [led for led in map(self._find, changes) if led is not None]
+        new = [led for led in changes.values() if led.term]
+        if (self.set_hash - hash_of(old) + hash_of(new)) & _MASK != heartbeat.set_hash:
+            return None
         self.boot_id = heartbeat.boot_id
         self.version, self.set_hash = heartbeat.set_version, heartbeat.set_hash
-        self.followed = kept
-        self.refused = {g: led for g, led in claimed.items() if g not in kept}
+        dropped = [g for g in changes if self.followed.pop(g, None)]
+        for led in old:
+            self.refused.pop(led.group_id, None)
+        self.refused.update((led.group_id, led) for led in new)
         return dropped
+
+    def _find(self, group_id: GroupId) -> LedGroup | None:
+        return self.followed.get(group_id) or self.refused.get(group_id)
 
     def forget(self) -> list[GroupId]:
         """Nothing is agreed any more; returns what was followed."""

@@ -19,7 +19,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from replication.multiraft.heartbeat_sets import FollowedSet, LedSet, hash_of
+from replication.multiraft.heartbeat_sets import FollowedSet, LedSet
 from replication.ports import Clock
 from replication.transport.messages import Heartbeat, HeartbeatAnswer, LedGroup
 from replication.types import GroupId, NodeId, ReplicaId, Term
@@ -189,18 +189,12 @@ class Liveness:
         followed = peer.followed
         if followed.boot_id not in {0, heartbeat.boot_id}:
             self._lapse(peer)
-        if not followed.matches(heartbeat):
-            groups = heartbeat.groups
-            if groups is None or hash_of(groups) != heartbeat.set_hash:
-                if heartbeat.set_version != 0:
-                    return HeartbeatAnswer(self._boot_id, 0)
-                groups = ()
-            dropped = followed.agree(heartbeat, groups)
-            self._heard(peer)
-            for group_id in dropped:
-                self._listener.leader_dropped(group_id)
-        else:
-            self._heard(peer)
+        dropped = [] if followed.matches(heartbeat) else followed.agree(heartbeat)
+        if dropped is None:
+            return HeartbeatAnswer(self._boot_id, 0)
+        self._heard(peer)
+        for group_id in dropped:
+            self._listener.leader_dropped(group_id)
         if not followed.refused:
             return followed.answer(self._boot_id, ())
         refusals: list[LedGroup] = []

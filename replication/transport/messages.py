@@ -34,7 +34,7 @@ class LedGroup:
 class Heartbeat:
     """One for all groups the sender leads towards the receiver.
 
-    `groups`: the whole set, or None when only its version and hash are sent.
+    `groups`: the whole set, or None when only its version, hash and `changes` are sent.
     """
 
     boot_id: int
@@ -45,6 +45,8 @@ class Heartbeat:
     """Elapsed time of the sender's machine; the answer has it, too."""
     durable_lsn: int = 0
     """As far as the sender's journal is durable; 0: it does not say."""
+    changes: tuple[LedGroup, ...] = ()
+    """Since the version that the receiver agreed to last; term 0: not led any more."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -142,6 +142,7 @@ def heartbeat_from_proto(message: pb.Heartbeat) -> Heartbeat:
         tuple(map(led_group_from_proto, message.groups)) if message.full else None,
         message.sent_ms,
         message.durable_lsn,
+        tuple(map(led_group_from_proto, message.changes)),
     )
 
 
@@ -157,6 +158,8 @@ def heartbeat_to_proto(value: Heartbeat, message: pb.Heartbeat | None = None) ->
         led_group_to_proto(led_group, message.groups.add())
     message.sent_ms = value.sent_ms
     message.durable_lsn = value.durable_lsn
+    for led_group in value.changes:
+        led_group_to_proto(led_group, message.changes.add())
     return message
 
 

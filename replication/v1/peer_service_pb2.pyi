@@ -111,7 +111,7 @@ class LedGroup(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., term: _Optional[int] = ..., leader_replica_id: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("boot_id", "set_version", "set_hash", "groups", "full", "sent_ms", "durable_lsn")
+    __slots__ = ("boot_id", "set_version", "set_hash", "groups", "full", "sent_ms", "durable_lsn", "changes")
     BOOT_ID_FIELD_NUMBER: _ClassVar[int]
     SET_VERSION_FIELD_NUMBER: _ClassVar[int]
     SET_HASH_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class Heartbeat(_message.Message):
     FULL_FIELD_NUMBER: _ClassVar[int]
     SENT_MS_FIELD_NUMBER: _ClassVar[int]
     DURABLE_LSN_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
     boot_id: int
     set_version: int
     set_hash: int
@@ -126,7 +127,8 @@ class Heartbeat(_message.Message):
     full: bool
     sent_ms: int
     durable_lsn: int
-    def __init__(self, boot_id: _Optional[int] = ..., set_version: _Optional[int] = ..., set_hash: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., full: bool = ..., sent_ms: _Optional[int] = ..., durable_lsn: _Optional[int] = ...) -> None: ...
+    changes: _containers.RepeatedCompositeFieldContainer[LedGroup]
+    def __init__(self, boot_id: _Optional[int] = ..., set_version: _Optional[int] = ..., set_hash: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., full: bool = ..., sent_ms: _Optional[int] = ..., durable_lsn: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
     __slots__ = ("boot_id", "agreed_set_version", "refused", "sent_ms", "wall_ms")

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from hypothesis import given
+from hypothesis import strategies as st
+
 from replication.multiraft.heartbeat_sets import FollowedSet, LedSet, hash_of, mix
 from replication.transport.messages import HeartbeatAnswer, LedGroup
 from replication.types import GroupId, ReplicaId, Term
@@ -18,14 +23,14 @@ def _agree(led: LedSet, followed: FollowedSet) -> None:
     """One exchange in which the receiver follows everything."""
     heartbeat = led.heartbeat(BOOT)
     if not followed.matches(heartbeat):
-        followed.agree(heartbeat, heartbeat.groups or ())
+        followed.agree(heartbeat)
     for group in list(followed.refused.values()):
         followed.follow(group)
     assert led.answered(followed.answer(1, ())) == []
 
 
 def test_the_whole_set_goes_out_only_until_it_is_agreed() -> None:
-    """After a change it is sent; once agreed only version and hash are; a change starts over."""
+    """Once agreed only version and hash are sent, and what changes."""
     led, followed = LedSet(), FollowedSet()
     led.add(GroupId(1), Term(1), LEADER)
     led.add(GroupId(2), Term(1), LEADER)
@@ -35,10 +40,72 @@ def test_the_whole_set_goes_out_only_until_it_is_agreed() -> None:
     assert followed.matches(led.heartbeat(BOOT))
     assert list(followed.followed) == [1, 2]
     led.remove(GroupId(1))
-    assert led.heartbeat(BOOT).groups == (_led(2),)
+    assert led.heartbeat(BOOT).groups is None
+    assert led.heartbeat(BOOT).changes == (LedGroup(GroupId(1), Term(0)),)
     assert not followed.matches(led.heartbeat(BOOT))
     _agree(led, followed)
     assert list(followed.followed) == [2]
+
+
+def test_heartbeats_stay_small_while_the_set_never_rests() -> None:
+    """Each answer is to a version that is over already, and still counts."""
+    led, followed = LedSet(), FollowedSet()
+    for group_id in range(1_000):
+        led.add(GroupId(group_id), Term(1), LEADER)
+    _agree(led, followed)
+    for group_id in range(100):
+        heartbeat = led.heartbeat(BOOT)
+        assert heartbeat.groups is None
+        assert len(heartbeat.changes) <= 1
+        followed.agree(heartbeat)
+        led.remove(GroupId(group_id))
+        led.answered(followed.answer(1, ()))
+    assert len(followed.followed) == 901
+
+
+def test_removals_are_not_kept_for_ever_for_a_silent_peer() -> None:
+    """It gets the whole set when it is back."""
+    led, followed = LedSet(), FollowedSet()
+    led.add(GroupId(0), Term(1), LEADER)
+    _agree(led, followed)
+    for group_id in range(1, 5_000):
+        led.add(GroupId(group_id), Term(1), LEADER)
+        led.remove(GroupId(group_id))
+    assert (led.heartbeat(BOOT).groups, led.heartbeat(BOOT).changes) == ((_led(0),), ())
+
+
+STEPS = st.sampled_from(["add", "add", "remove", "send", "receive", "answer", "lose", "forget"])
+
+
+@given(st.lists(st.tuples(STEPS, st.integers(0, 3)), min_size=30), st.booleans())
+def test_the_receiver_agrees_only_to_a_set_that_the_sender_had(steps, knows_changes) -> None:
+    """Whatever is lost, late or forgotten, and with a receiver of a release that knows no changes;
+    two undisturbed exchanges bring it up to date."""
+    led, followed = LedSet(), FollowedSet()
+    model, heartbeats, answers = {}, [], []
+    calm = [("lose", 0), *[("send", 0), ("receive", 0), ("answer", 0)] * 2]
+    for term, (step, n) in enumerate([*steps, *calm], start=1):
+        if step == "add":
+            led.add(n, Term(term), LEADER)
+            model[n] = _led(n, term)
+        elif step == "remove":
+            led.remove(n)
+            model.pop(n, None)
+        elif step == "send":
+            heartbeats.append((led.heartbeat(BOOT), dict(model)))
+        elif step == "receive" and heartbeats:
+            heartbeat, then = heartbeats.pop(n % len(heartbeats))
+            understood = heartbeat if knows_changes else replace(heartbeat, changes=())
+            agreed = followed.agree(understood) is not None
+            assert not agreed or followed.refused == then
+            answers.append(HeartbeatAnswer(1, followed.version if agreed else 0))
+        elif step == "answer" and answers:
+            led.answered(answers.pop(n % len(answers)))
+        elif step == "lose":
+            heartbeats, answers = [], []
+        elif step == "forget":
+            followed.forget()
+    assert followed.refused == model
 
 
 def test_the_hash_is_of_the_set_and_not_of_its_history() -> None:
@@ -70,7 +137,7 @@ def test_a_group_in_another_term_is_dropped_and_asked_for_anew() -> None:
     _agree(led, followed)
     led.add(GroupId(1), Term(2), LEADER)
     heartbeat = led.heartbeat(BOOT)
-    assert followed.agree(heartbeat, heartbeat.groups or ()) == [1]
+    assert followed.agree(heartbeat) == [1]
     assert followed.followed == {}
     assert list(followed.refused) == [1]
 

@@ -13,7 +13,6 @@ everything is in no round.
 
 from __future__ import annotations
 
-from collections import deque
 from dataclasses import dataclass
 
 from replication.errors import LogCorrupt, OffsetOutOfRange
@@ -52,11 +51,12 @@ class EntrySender:
         self._awaited: dict[ReplicaId, _Awaited] = {}
         self._answering: dict[ReplicaId, None] = {}
         self._parked: dict[ReplicaId, SendEntries] = {}
-        self._recent: deque[tuple[Offset, Offset, int]] = deque(maxlen=_RECENT_ENTRIES)
+        self._recent: list[tuple[Offset, Offset, int]] = []
 
     def appended(self, entry: EntryMeta) -> None:
         """An entry was appended at the end of the log."""
         self._recent.append((entry.base, entry.end, entry.size_bytes))
+        del self._recent[:-_RECENT_ENTRIES]
 
     def reset(self) -> None:
         """Leadership began or ended."""

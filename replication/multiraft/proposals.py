@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from bisect import bisect_left
 from collections.abc import Callable
 
 from replication.types import Offset
@@ -18,7 +18,7 @@ class PendingProposals:
     __slots__ = ("_pending", "uncommitted_bytes")
 
     def __init__(self) -> None:
-        self._pending: deque[tuple[Offset, int, asyncio.Future[None]]] = deque()
+        self._pending: list[tuple[Offset, int, asyncio.Future[None]]] = []
         self.uncommitted_bytes = 0
 
     def __len__(self) -> int:
@@ -35,18 +35,19 @@ class PendingProposals:
         """Everything below `end` is committed; returns the bytes that were waiting for it."""
         freed = 0
         pending = self._pending
-        while pending and pending[0][0] <= end:
-            _, size_bytes, future = pending.popleft()
+        done = bisect_left(pending, (end + 1,))
+        for _, size_bytes, future in pending[:done]:
             freed += size_bytes
             if not future.done():
                 future.set_result(None)
+        del pending[:done]
         self.uncommitted_bytes -= freed
         return freed
 
     def fail(self, error: Callable[[], Exception]) -> int:
         """None of them will be reported any more; returns the bytes that were waiting."""
         freed, self.uncommitted_bytes = self.uncommitted_bytes, 0
-        pending, self._pending = self._pending, deque()
+        pending, self._pending = self._pending, []
         for _, _, future in pending:
             fail(future, error())
         return freed

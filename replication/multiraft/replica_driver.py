@@ -8,13 +8,16 @@ The driver's duties: effects in order; a message leaves when the write it names 
 disk without room is asked before the core gives an entry its place. A surprise while effects are
 carried out (a bug, a damaged log) stops the group: log and core may differ from then on.
 
+Queues of a replica, here and elsewhere, are lists: a node has thousands, nearly all of them empty,
+and an empty deque takes 760 bytes.
+
 Neighbours: `Group` below it in the file tree gives roles and requests their meaning.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections import deque
+from bisect import bisect_left
 from collections.abc import Callable
 from typing import assert_never
 
@@ -108,12 +111,12 @@ class ReplicaDriver(ABC):
         self._written = WriteSequence(0)
         self._durable = WriteSequence(0)
         self._held = HeldMessages()
-        self._received: deque[tuple[WriteSequence, int]] = deque()
+        self._received: list[tuple[WriteSequence, int]] = []
         self._draft: EntryDraft | None = None
-        self._events: deque[tuple[Event, Frames]] = deque()
+        self._events: list[tuple[Event, Frames]] = []
         self._stepping = False
         self._observers: list[GroupObserver] = []
-        self._news: deque[Callable[[GroupObserver], None]] = deque()
+        self._news: list[Callable[[GroupObserver], None]] = []
         self._telling = False
 
     # -- stepping ------------------------------------------------------------------------------
@@ -129,7 +132,7 @@ class ReplicaDriver(ABC):
         counted = self.node.stepped
         try:
             while self._events:
-                event, frames = self._events.popleft()
+                event, frames = self._events.pop(0)
                 if counted is not None:
                     counted(event)
                 for effect in self.core.step(event):
@@ -259,8 +262,10 @@ class ReplicaDriver(ABC):
             all_durable=write >= self._written,
         )
         received = self._received
-        while received and received[0][0] <= write:
-            self.node.budget.synced(received.popleft()[1])
+        done = bisect_left(received, (write + 1,))
+        for _, size_bytes in received[:done]:
+            self.node.budget.synced(size_bytes)
+        del received[:done]
         self._held.release(write, self.term, self._dispatch)
         self.step(WriteCompleted(write))
 
@@ -316,7 +321,7 @@ class ReplicaDriver(ABC):
         self._telling = True
         try:
             while self._news:
-                tell = self._news.popleft()
+                tell = self._news.pop(0)
                 for observer in self._observers:
                     tell(observer)
         finally:

@@ -10,7 +10,7 @@ completion by offset alone acknowledged lost data in CockroachDB, issue 124440.)
 
 from __future__ import annotations
 
-from collections import deque
+from bisect import bisect_left
 
 from replication.errors import invariant
 from replication.types import Offset, WriteSequence
@@ -32,7 +32,7 @@ class PendingWrites:
         self.durable_end = durable_end
         self.durable_write = SENT_AT_ONCE
         self._issued = 0
-        self._pending: deque[tuple[WriteSequence, Offset]] = deque()
+        self._pending: list[tuple[WriteSequence, Offset]] = []
 
     def issue(self) -> WriteSequence:
         """A number for a write that does not touch the log."""
@@ -71,11 +71,11 @@ class PendingWrites:
             return False
         self.durable_write = write
         pending = self._pending
-        moved = False
-        while pending and pending[0][0] <= write:
-            self.durable_end = pending.popleft()[1]
-            moved = True
-        return moved
+        done = bisect_left(pending, (write + 1,))
+        if done:
+            self.durable_end = pending[done - 1][1]
+            del pending[:done]
+        return done > 0
 
     def covering(self, end: Offset) -> WriteSequence:
         """The write after which [.., end) is durable; 0 when it is already."""

@@ -11,7 +11,7 @@ At most one SendEntries is with the driver for a peer, in any state.
 
 from __future__ import annotations
 
-from collections import deque
+from bisect import bisect_left
 from enum import Enum
 
 from replication.types import LogPosition, Offset, ReplicaId
@@ -61,7 +61,7 @@ class PeerProgress:
         """Commit that the peer knows once it took everything that was sent."""
         self.install_floor: Offset | None = None
         """INSTALL: the copy may begin when the commit has reached this; None: it has begun."""
-        self._inflight: deque[tuple[Offset, int]] = deque()
+        self._inflight: list[tuple[Offset, int]] = []
         self.inflight_bytes = 0
 
     def sent(self, last: LogPosition, size_bytes: int) -> None:
@@ -76,8 +76,10 @@ class PeerProgress:
             return False
         self.match = match
         inflight = self._inflight
-        while inflight and inflight[0][0] <= match:
-            self.inflight_bytes -= inflight.popleft()[1]
+        done = bisect_left(inflight, (match + 1,))
+        for _, size_bytes in inflight[:done]:
+            self.inflight_bytes -= size_bytes
+        del inflight[:done]
         return True
 
     def probe(self, position: LogPosition) -> None:

@@ -24,7 +24,7 @@ known to be committed; never when it needs an install, or was left behind (`reco
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, ClassVar
 
 from replication.errors import invariant
 from replication.raft.effects import Effect, MembershipChangeRejected, ReadRefused, Role
@@ -143,39 +143,6 @@ class RaftReplica(ReadableReplica):
         )
         self._leadership: Leadership | None = None
         self._campaign: Campaign | None = None
-        # Handlers by exact type: the unions are closed, and a test compares their members.
-        self._on_event: dict[type[Any], Callable[[Any], None]] = {
-            MessageReceived: self._message_received,
-            ElectionTimeout: self._election_timeout,
-            LeaderHeard: self._leader_heard,
-            HigherTermSeen: self._higher_term_seen,
-            LivePeersChanged: self._live_peers_changed,
-            WriteCompleted: self._write_completed,
-            Propose: self._propose,
-            ProposeLogStart: self._propose_log_start,
-            EntriesSent: self._entries_sent,
-            PeerDisconnected: self._peer_disconnected,
-            CommitFlush: self._commit_flush,
-            ReadRequested: self._read_requested,
-            TransferLeadership: self._transfer_leadership,
-            TransferExpired: self._transfer_expired,
-            ChangeMembership: self._change_membership,
-            ForceMembership: self._force_membership,
-            LeaderAnnounced: self._leader_announced,
-            InstallSucceeded: self._install_succeeded,
-            InstallFailed: self._install_failed,
-            LogInstalled: self._log_installed,
-            CopyWanted: self._copy_wanted,
-            LogReleased: self._log_released,
-        }
-        self._on_message: dict[type[Any], Callable[[Any], None]] = {
-            VoteResponse: self._vote_response,
-            AppendEntries: self._append_entries,
-            AppendEntriesResponse: self._append_response,
-            TimeoutNow: self._timeout_now,
-            LeadershipProbe: self._leadership_probe,
-            LeadershipEcho: self._leadership_echo,
-        }
 
     def step(self, event: Event) -> list[Effect]:
         """Take one event; returns what is to be done, in that order, before the next step.
@@ -186,7 +153,7 @@ class RaftReplica(ReadableReplica):
         state = self._state
         effects: list[Effect] = []
         state.effects = effects
-        self._on_event[type(event)](event)
+        self._on_event[type(event)](self, event)
         return effects
 
     # Roles and terms --------------------------------------------------------------------------
@@ -379,7 +346,7 @@ class RaftReplica(ReadableReplica):
         if isinstance(message, VoteRequest):
             self._vote_request(message, leader_live=event.leader_live)
         else:
-            self._on_message[type(message)](message)
+            self._on_message[type(message)](self, message)
 
     def _vote_request(self, request: VoteRequest, *, leader_live: bool) -> None:
         state = self._state
@@ -449,3 +416,37 @@ class RaftReplica(ReadableReplica):
             self._follow(echo.term, None)
         elif echo.term == term and leadership is not None:
             leadership.echoed(echo)
+
+    # Handlers by exact type: the unions are closed, and a test compares their members.
+    _on_event: ClassVar[dict[type[Any], Callable[[RaftReplica, Any], None]]] = {
+        MessageReceived: _message_received,
+        ElectionTimeout: _election_timeout,
+        LeaderHeard: _leader_heard,
+        HigherTermSeen: _higher_term_seen,
+        LivePeersChanged: _live_peers_changed,
+        WriteCompleted: _write_completed,
+        Propose: _propose,
+        ProposeLogStart: _propose_log_start,
+        EntriesSent: _entries_sent,
+        PeerDisconnected: _peer_disconnected,
+        CommitFlush: _commit_flush,
+        ReadRequested: _read_requested,
+        TransferLeadership: _transfer_leadership,
+        TransferExpired: _transfer_expired,
+        ChangeMembership: _change_membership,
+        ForceMembership: _force_membership,
+        LeaderAnnounced: _leader_announced,
+        InstallSucceeded: _install_succeeded,
+        InstallFailed: _install_failed,
+        LogInstalled: _log_installed,
+        CopyWanted: _copy_wanted,
+        LogReleased: _log_released,
+    }
+    _on_message: ClassVar[dict[type[Any], Callable[[RaftReplica, Any], None]]] = {
+        VoteResponse: _vote_response,
+        AppendEntries: _append_entries,
+        AppendEntriesResponse: _append_response,
+        TimeoutNow: _timeout_now,
+        LeadershipProbe: _leadership_probe,
+        LeadershipEcho: _leadership_echo,
+    }

@@ -6,7 +6,6 @@ what they want done to `effects`; `replica` owns it and chooses who acts.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable
 
 from replication.errors import invariant
@@ -105,7 +104,7 @@ class ReplicaState:
         self.writes = PendingWrites(terms.end.end)
         self.commit_end: Offset = terms.start.end
         self.memberships.commit(self.commit_end)
-        self._log_starts: deque[tuple[Offset, Offset]] = deque(log_starts)
+        self._log_starts: list[tuple[Offset, Offset]] = list(log_starts)
         """(offset of the entry, start) of control entries above the commit that move the log's
         start."""
         self._hard_state_write = SENT_AT_ONCE
@@ -209,7 +208,7 @@ class ReplicaState:
         self.commit_end = end
         self.effects.append(CommitAdvanced(end))
         while self._log_starts and self._log_starts[0][0] < end:
-            self._move_start(self._log_starts.popleft()[1])
+            self._move_start(self._log_starts.pop(0)[1])
         if self.memberships.settled or not self.memberships.commit(end):
             return False
         self.effects.append(MembershipChanged(self.memberships.committed, committed=True))

@@ -18,7 +18,6 @@ Invariant: at most one call into the segment log that waits is under way.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeVar
@@ -115,7 +114,7 @@ class GroupFiles:
         self.segments: SegmentLog | None = None
         """Changed before any work, or in a job."""
         self._working = False
-        self._jobs: deque[_Waiting] = deque()
+        self._jobs: list[_Waiting] = []
         self._job_came: asyncio.Future[None] | None = None
         """Somebody waits for one that may come before a cut."""
         self._cut_failed_s: float | None = None
@@ -174,7 +173,7 @@ class GroupFiles:
         """Begin nothing any more."""
         self._failure = error
         while self._jobs:
-            done = self._jobs.popleft().done
+            done = self._jobs.pop(0).done
             if not done.done():
                 done.set_exception(error)
         self._wake()
@@ -217,7 +216,7 @@ class GroupFiles:
                 self._host.segments_written(self._group_id, segments.pending_bytes)
             return
         if self._jobs:
-            await self._run(self._jobs.popleft())
+            await self._run(self._jobs.pop(0))
             return
         assert segments is not None
         self._write_wanted = False

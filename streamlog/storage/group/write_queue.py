@@ -16,7 +16,6 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -165,8 +164,8 @@ class WriteQueue:
         self._journal = journal
         self._frame_bytes_max = frame_bytes_max
         self._on_completed = on_completed
-        self._waiting: deque[Write] = deque()
-        self._settling: deque[tuple[int, asyncio.Future[None]]] = deque()
+        self._waiting: list[Write] = []
+        self._settling: list[tuple[int, asyncio.Future[None]]] = []
         self._failure: StorageFailed | None = None
         self._last_enqueued: Write | None = None
         self._skipped: list[tuple[Write | None, Write]] = []
@@ -236,13 +235,13 @@ class WriteQueue:
         """Fail whoever waits: nothing will complete any more."""
         self._failure = error
         while self._settling:
-            _, done = self._settling.popleft()
+            _, done = self._settling.pop(0)
             if not done.done():
                 done.set_exception(error)
 
     def _release(self) -> None:
         while self._waiting and self._waiting[0].direct is None:
-            write = self._waiting.popleft()
+            write = self._waiting.pop(0)
             if write.frames:
                 self._enqueue(write)
             else:
@@ -270,7 +269,7 @@ class WriteQueue:
             self._on_completed(self._group_id, write.sequence)
         pending = self._settling
         for _ in range(len(pending)):
-            index, done = pending.popleft()
+            index, done = pending.pop(0)
             if index > write.index:
                 pending.append((index, done))
             elif not done.done():

@@ -256,8 +256,11 @@ class GroupHost(Protocol):
     @property
     def groups(self) -> Mapping[GroupId, ReplicatedGroup]: ...
 
-    async def create(self, creation: GroupCreation, *, campaign: bool) -> ReplicatedGroup:
-        """Create the replica and take part; `campaign`: try to lead at once."""
+    async def create(
+        self, creation: GroupCreation, *, campaign: bool, election_delay_ms: float = 0.0
+    ) -> ReplicatedGroup:
+        """Create the replica and take part; `campaign`: try to lead at once; `election_delay_ms`:
+        wait so much longer than usual for another to do so."""
         ...
 
     async def remove(self, group_id: GroupId) -> None:

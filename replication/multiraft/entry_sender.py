@@ -8,7 +8,7 @@ stands again.
 
 What was sent and not answered is watched by the node's retry round, so that a replica that was
 created late, or a message that was dropped, is asked again; a group whose peers answered
-everything is in no round.
+everything, or are down, is in no round.
 """
 
 from __future__ import annotations
@@ -230,20 +230,25 @@ class EntrySender:
                 self._lose(replica.replica_id)
 
     def retry(self, now_ms: float) -> bool:
-        """Ask again those who are silent though their nodes live; true while any is awaited."""
+        """Ask again those who are silent though their nodes live; true while any is awaited whose
+        stream stands. The others are asked by `stream_changed`."""
         group = self._group
         settings = group.node.settings
+        again = False
         for peer, awaited in list(self._awaited.items()):
             node_id = group.node_of(peer)
             if node_id is None:
                 del self._awaited[peer]
                 continue
+            if not group.node.peers.appends_up(node_id):
+                continue
+            again = True
             patience_ms = settings.retry_interval_ms
             if peer in self._answering:
                 patience_ms = max(2 * settings.election_timeout_ms, patience_ms)
-            if now_ms - awaited.since_ms >= patience_ms and group.node.peers.appends_up(node_id):
+            if now_ms - awaited.since_ms >= patience_ms:
                 self._lose(peer)
-        return bool(self._awaited)
+        return again
 
     def _lose(self, peer: ReplicaId) -> None:
         self._awaited.pop(peer, None)

@@ -56,9 +56,10 @@ class Following:
 
     # -- what happens --------------------------------------------------------------------------
 
-    def started(self) -> None:
-        """The replica takes part from now on."""
-        self._due(0.3, 0.6, self._place(None))
+    def started(self, delay_ms: float) -> None:
+        """The replica takes part from now on; its first deadline is later by `delay_ms`."""
+        delay = delay_ms / self._group.node.settings.election_timeout_ms
+        self._due(delay + 0.3, delay + 0.6, self._place(None))
 
     def became_voter(self) -> None:
         """The replica may vote now."""

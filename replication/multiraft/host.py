@@ -215,9 +215,11 @@ class MultiRaft:
         """By id."""
         return self._groups
 
-    async def create(self, creation: GroupCreation, *, campaign: bool) -> Group:
-        """Create the replica and take part; `campaign`: try to lead at once. The same creation
-        twice gives the same group. Raises StorageFailed, DiskFull."""
+    async def create(
+        self, creation: GroupCreation, *, campaign: bool, election_delay_ms: float = 0.0
+    ) -> Group:
+        """Create the replica and take part; see GroupHost. The same creation twice gives the same
+        group. Raises StorageFailed, DiskFull."""
         lock = self._creating.setdefault(creation.group_id, asyncio.Lock())
         try:
             async with lock:
@@ -227,7 +229,7 @@ class MultiRaft:
                 if self._failure is not None:
                     raise StorageFailed("creating a group", str(self._failure))
                 log = await self._store.create(creation)
-                group = self._open(log)
+                group = self._open(log, election_delay_ms)
         finally:
             if not lock.locked():
                 self._creating.pop(creation.group_id, None)
@@ -343,11 +345,11 @@ class MultiRaft:
 
     # -- groups --------------------------------------------------------------------------------
 
-    def _open(self, log: ReplicaLog) -> Group:
+    def _open(self, log: ReplicaLog, election_delay_ms: float = 0.0) -> Group:
         group = Group(log, self._node)
         self._groups[group.group_id] = group
         if self._failure is None:
-            group.following.started()
+            group.following.started(election_delay_ms)
         return group
 
     def _close(self, group: Group) -> None:
@@ -511,7 +513,9 @@ class MultiRaft:
     def directories_of(self, node_id: NodeId) -> tuple[DirectoryId, ...]:
         """Data directories that memberships name for the node."""
         known = self._directories.get(node_id, {})
-        return tuple(dict.fromkeys(d for directories in known.values() for d in directories))
+        return tuple(
+            dict.fromkeys(d for directories in dict.fromkeys(known.values()) for d in directories)
+        )
 
     def reminded(self, heard: HeardJournal) -> str | None:
         """A peer says what it heard last of this node's journal. When an earlier process had got

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replication.group import GroupHost, KnownLeader
+from replication.group import GroupHost
 from replication.types import METADATA_GROUP
 from streamlog.broker.by_listener import ByListener
 from streamlog.broker.error_mapping import to_proto
@@ -117,8 +117,9 @@ class MetadataService(ByListener):
             max_batch_bytes=self._batch_bytes_max(topic.config.max_batch_bytes),
             retention_ms=_oldest_ms(topic.config),
         )
+        live = self._host.live_nodes()
         for number, partition in enumerate(topic.partitions):
-            leader = self._leader_of(partition.group_id)
+            leader = known_leader(self._host, self._node_id, partition.group_id, live)
             message.partitions.add(
                 partition=number,
                 leader_node_id=0 if leader is None else leader.node_id,
@@ -129,9 +130,6 @@ class MetadataService(ByListener):
                 leaving_node_ids=[replica.node_id for replica in partition.leaving],
             )
         return message
-
-    def _leader_of(self, group_id: int) -> KnownLeader | None:
-        return known_leader(self._host, self._node_id, group_id)
 
     def _nodes(self) -> list[log_service_pb2.Node]:
         live = self._host.live_nodes()
@@ -150,7 +148,8 @@ class MetadataService(ByListener):
 
     def describe_cluster(self) -> admin_service_pb2.DescribeClusterResponse:
         """Nodes and counts, for operators."""
-        leader = self._leader_of(METADATA_GROUP)
+        live = self._host.live_nodes()
+        leader = known_leader(self._host, self._node_id, METADATA_GROUP, live)
         topics = self._view.topics()
         partitions = [partition for topic in topics for partition in topic.partitions]
         state = self._view.state
@@ -161,7 +160,8 @@ class MetadataService(ByListener):
             topic_count=len(topics),
             partition_count=len(partitions),
             leaderless_partition_count=sum(
-                self._leader_of(partition.group_id) is None for partition in partitions
+                known_leader(self._host, self._node_id, partition.group_id, live) is None
+                for partition in partitions
             ),
             metadata_voter_node_ids=self._metadata_voters(),
             cluster_version=0 if state is None else state.cluster_version,

@@ -103,8 +103,10 @@ class Leadership:
 
     async def hand_over(self, group_id: GroupId) -> bool:
         """Hand one group over; whether it is led elsewhere now."""
-        group = self._led().get(group_id)
-        return group is not None and await transfer_leadership(group, self._successors(group))
+        group = self._host.groups.get(group_id)
+        if group is None or not group.established:
+            return False
+        return await transfer_leadership(group, self._successors(group))
 
     def _led(self) -> dict[GroupId, ReplicatedGroup]:
         return {
@@ -118,7 +120,8 @@ class Leadership:
         if placed is None or placed.group_id != creation.group_id:
             return None
         preferred = placed.preferred_leader
-        return preferred if preferred in self._successors(group) else None
+        is_ready = preferred != self._node_id and preferred in self._successors(group)
+        return preferred if is_ready else None
 
     def _successors(self, group: ReplicatedGroup) -> list[NodeId]:
         """Nodes that could lead: the one that has most first, spread where several have all."""

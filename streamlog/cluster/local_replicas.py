@@ -57,6 +57,9 @@ RENEW_TIMEOUT_MS: Final = 5_000
 LEAD_PAUSE_MS: Final = 20
 """Before the creation of replicas that shall lead: a candidate whose voters are not there yet loses
 an election timeout. Nodes hear of a creation a few ms apart."""
+CREATION_MS: Final = 5
+"""What a node is given for each replica of a round, before others stand for election in its place.
+Else the fastest node would lead all of a large topic, and keep the others busy with that."""
 KIND: Final = "partition"
 
 _log = logging.getLogger(__name__)
@@ -192,7 +195,8 @@ class LocalReplicas:
             self._tell_changed()
         followed = [each for each in creations if not self._shall_lead(each)]
         led = [each for each in creations if self._shall_lead(each)]
-        failures += await self._carry_out([partial(self._create, each) for each in followed])
+        round_ms = CREATION_MS * len(creations)
+        failures += await self._carry_out([partial(self._create, p, round_ms) for p in followed])
         if any(len(each.replicas) > 1 for each in led if each.version == 0):
             await asyncio.sleep(LEAD_PAUSE_MS / 1_000)
         failures += await self._carry_out([partial(self._create, each) for each in led])
@@ -350,9 +354,11 @@ class LocalReplicas:
         the metadata does not name it: a replica may be here before its record is replayed."""
         if topic is None:
             return group_id < state.next_group_id
-        partition = next((each for each in topic.partitions if each.group_id == group_id), None)
-        own = _hosted_id(self._host.groups[group_id])
-        return partition is not None and own < partition.next_replica_id
+        hosted = self._host.groups[group_id]
+        if hosted.creation.partition >= len(topic.partitions):
+            return False
+        partition = topic.partitions[hosted.creation.partition]
+        return partition.group_id == group_id and _hosted_id(hosted) < partition.next_replica_id
 
     def _is_wanted(self, state: MetadataState, lost: Partition) -> bool:
         """The replica that was lost is still here, or still the one that shall be here."""
@@ -372,7 +378,7 @@ class LocalReplicas:
     def _shall_lead(self, partition: Partition) -> bool:
         return partition.version == 0 and partition.preferred_leader == self._identity.node_id
 
-    async def _create(self, partition: Partition) -> None:
+    async def _create(self, partition: Partition, round_ms: int = 0) -> None:
         local = self._newest(partition)
         assert local is not None
         membership = partition.initial_membership(local)
@@ -386,7 +392,14 @@ class LocalReplicas:
             partition.number,
             freed_by_snapshots=self._is_coordinated(partition.topic_id),
         )
-        await self._host.create(creation, campaign=self._shall_lead(partition))
+        awaits_leader = (
+            partition.version == 0 and partition.preferred_leader in self._host.live_nodes()
+        )
+        await self._host.create(
+            creation,
+            campaign=self._shall_lead(partition),
+            election_delay_ms=round_ms if awaits_leader else 0,
+        )
         self._by_topic.setdefault(partition.topic_id, {})[partition.group_id] = None
 
     def _is_coordinated(self, topic_id: int) -> bool:

@@ -162,7 +162,9 @@ class MemoryHost:
     def services(self) -> Sequence[Service]:
         return ()
 
-    async def create(self, creation: GroupCreation, *, campaign: bool) -> MemoryGroup:
+    async def create(
+        self, creation: GroupCreation, *, campaign: bool, election_delay_ms: float = 0.0
+    ) -> MemoryGroup:
         self.creating += 1
         self.most_creating = max(self.most_creating, self.creating)
         try:

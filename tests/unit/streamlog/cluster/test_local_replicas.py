@@ -53,11 +53,16 @@ class _Host:
         self.groups: dict[GroupId, _Hosted] = {}
         self.born: list[ReplicaId] = []
         self.die = ""
+        self.live = {1, 2}
         self.to_renew: Callable[[], list[ReplicaId]] = list
         self.to_renew_meanwhile: list[ReplicaId] = []
         """What was asked to be replaced while a replica was gone, and the next one not here."""
 
-    async def create(self, creation: GroupCreation, *, campaign: bool = False) -> None:
+    def live_nodes(self) -> set[int]:
+        return self.live
+
+    async def create(self, creation: GroupCreation, *, campaign, election_delay_ms) -> None:
+        self.election_delay_ms = election_delay_ms
         if self.die == "before creation":
             raise asyncio.CancelledError
         self.groups[creation.group_id] = _Hosted(creation)
@@ -158,6 +163,15 @@ async def test_a_replica_that_was_here_and_is_gone_is_lost() -> None:
     node.host.groups.clear()
     assert await node.life(BORN) == [GROUP]
     assert node.host.born == [1]
+
+
+async def test_a_new_replica_gives_its_preferred_leader_time_if_that_lives() -> None:
+    """That node may have thousands of others to create first."""
+    waiting, alone = Node(), Node()
+    alone.host.live = {1}
+    await waiting.life(BORN)
+    await alone.life(BORN)
+    assert waiting.host.election_delay_ms > alone.host.election_delay_ms == 0
 
 
 async def test_a_replica_comes_when_the_older_one_has_left() -> None:

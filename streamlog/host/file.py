@@ -142,6 +142,7 @@ class RealFile:
 
         def finished() -> None:
             self._pending.remove(operation)
+            operation.job = None  # a cycle, which would keep the buffers until it is collected
             for follower in operation.followers:
                 follower.waiting_for -= 1
                 if follower.waiting_for == 0 and follower.job is not None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import gc
 import os
 import resource
 import signal
@@ -15,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
+from streamlog.host.garbage_collection import shorten_pauses
 from streamlog.host.grpc_options import CONNECTIONS_MAX
 
 SWITCH_INTERVAL_SECONDS = 0.0001
@@ -47,6 +47,7 @@ class TooFewDescriptors(Exception):
 def run(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
     """Run a coroutine to its end on the fastest loop there is."""
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
+    shorten_pauses()
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
         return runner.run(main())
 
@@ -109,13 +110,6 @@ def open_connections(ports: Iterable[int]) -> int:
         finally:
             seen.detach()  # it is somebody else's
     return count
-
-
-def freeze_heap() -> None:
-    """Take everything that lives now out of the collector's sight; called once after the start,
-    when what is alive will stay: modules, descriptors, recovered state."""
-    gc.collect()
-    gc.freeze()
 
 
 def stop_signal() -> asyncio.Event:

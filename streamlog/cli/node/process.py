@@ -21,7 +21,6 @@ from streamlog.host.grpc_options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
 from streamlog.host.network import NodeNetwork
 from streamlog.host.operations_server import OperationsServer
 from streamlog.host.process import (
-    freeze_heap,
     on_reload_signal,
     open_connections,
     supervisor_listens,
@@ -177,7 +176,6 @@ async def _run(
         await asyncio.wait([starting, stopping, failing], return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
-            freeze_heap()
             _LOG.info("node_started", extra={"address": node.address, "listeners": node.addresses})
             await asyncio.wait([stopping, failing], return_when=asyncio.FIRST_COMPLETED)
     finally:

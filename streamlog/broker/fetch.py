@@ -191,12 +191,20 @@ class _FetchSession:
                 raise self._defect
             while self._failures:
                 await self._stream.send(self._failures.popleft().SerializeToString())
-            while self._ready and self._credit > 0:
-                cursor = self._ready.popleft()
+            while self._credit > 0 and (cursor := self._next_cursor()) is not None:
                 cursor.queued = False
                 if self._cursors.get(cursor.key) is cursor:
                     await self._serve(cursor)
             # Failures that came up meanwhile set the event again.
+
+    def _next_cursor(self) -> _Cursor | None:
+        """Whose turn it is. Those that wait to read are queued for as long as a read may begin: one
+        may find its frames in memory by now, or its leader gone, and begin none."""
+        if self._waiting_to_read and len(self._reads) < DISK_READS_PER_STREAM_MAX:
+            waiting = next(iter(self._waiting_to_read))
+            del self._waiting_to_read[waiting]
+            self._queue(waiting)
+        return self._ready.popleft() if self._ready else None
 
     async def _serve(self, cursor: _Cursor) -> None:
         """Send the next response of one partition, if there is one to send."""
@@ -276,10 +284,6 @@ class _FetchSession:
         del self._reads[task]
         if not task.cancelled() and (defect := task.exception()) is not None:
             self._defect = defect
-        waiting = next(iter(self._waiting_to_read), None)
-        if waiting is not None:
-            del self._waiting_to_read[waiting]
-            self._queue(waiting)
         self._wake.set()
 
     def _refuse(self, cursor: _Cursor, error: StreamlogError | ReplicationError) -> None:

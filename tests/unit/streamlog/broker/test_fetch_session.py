@@ -196,6 +196,23 @@ async def test_few_reads_from_disk_are_under_way_at_a_time() -> None:
         assert served == set(range(count))
 
 
+async def test_partitions_that_need_the_disk_no_more_pass_their_turn_on() -> None:
+    """They waited to read, and another reader has brought their frames into memory meanwhile."""
+    count = 3 * fetch.DISK_READS_PER_STREAM_MAX
+    leader = Leader(count)
+    for number in range(count):
+        leader.append(number, b"old")
+    disks = [SlowDisk(group) for group in leader.groups]
+    async with session(leader) as client:
+        client.ask(*(wanted(number) for number in range(count)))
+        await settled()
+        for group, disk in zip(leader.groups, disks, strict=True):
+            group.log.cold = False
+            disk.let_go()
+        served = {(await client.next()).partition for _ in range(count)}
+        assert served == set(range(count))
+
+
 async def test_reads_from_disk_share_the_budget_of_the_node() -> None:
     """Two streams that read history hold no more bytes than the node allows."""
     leader = Leader(2)

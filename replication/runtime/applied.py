@@ -18,7 +18,7 @@ of it, and repairs it from a peer.
 from __future__ import annotations
 
 import asyncio
-from asyncio import Future, Task
+from asyncio import Task
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic, Protocol, TypeVar
 
@@ -28,6 +28,7 @@ from replication.log import EntryCodec
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
 from replication.types import LogPosition, Offset, Term
+from replication.wakeup import Wakeup
 
 State = TypeVar("State")
 StateSeen = TypeVar("StateSeen", contravariant=True)
@@ -72,7 +73,7 @@ class AppliedState(Generic[State, Record]):
         self._end_term = Term(0)
         self.failure: StateMachineFailed | None = None
         self._listeners: list[AppliedListener[State, Record]] = []
-        self._wake: Future[None] | None = None
+        self._wake = Wakeup()
         self._replaced = False
         self._replacements = 0
         self._needs_copy = False
@@ -105,8 +106,7 @@ class AppliedState(Generic[State, Record]):
 
     def wake(self) -> None:
         """The commit moved."""
-        if self._wake is not None and not self._wake.done():
-            self._wake.set_result(None)
+        self._wake.notify()
 
     def log_replaced(self) -> None:
         """A copy took the log's place: begin again from its snapshot."""
@@ -129,24 +129,20 @@ class AppliedState(Generic[State, Record]):
                 if self._replaced:
                     await self._restore()
                 elif self._needs_copy:
-                    await self._woken()
+                    await self._wake.wait()
                 elif self._snapshot_wanted:
                     await self._save_snapshot()
                 elif self.end < self._group.commit_end:
                     await self._apply_chunk()
                     await asyncio.sleep(0)
                 else:
-                    await self._woken()
+                    await self._wake.wait()
         except Exception as error:
             self._on_failure(self._fail(error))
 
     def _fail(self, error: Exception) -> StateMachineFailed:
         self.failure = StateMachineFailed(self._group.creation.group_id, self.end, error)
         return self.failure
-
-    async def _woken(self) -> None:
-        self._wake = asyncio.get_running_loop().create_future()
-        await self._wake
 
     def _is_of_the_log(self) -> bool:
         """The log that took the place of the one before has what the state follows from: of two
@@ -195,7 +191,7 @@ class AppliedState(Generic[State, Record]):
         group, generation = self._group, self._replacements
         begin, end = self.end, group.commit_end
         if begin < group.log.start.end:
-            await self._woken()  # A copy took the log's place; it is told when that is durable.
+            await self._wake.wait()  # A copy took the log's place; it is told when that is durable.
             return
         try:
             frames = group.log.read_nowait(begin, end, self._limits.chunk_bytes)

@@ -189,18 +189,20 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 len(self._queue),
                 self._limits.queued_commands,
             )
-        answer: Future[object] = asyncio.get_running_loop().create_future()
-        answer.add_done_callback(_retrieve)
-        pending = _Pending(command, answer)
+        loop = asyncio.get_running_loop()
+        pending = _Pending(command, loop.create_future())
         self._queue.append(pending)
         self._schedule_drain()
-        await asyncio.wait([answer], timeout=timeout_ms / 1_000)
-        if answer.done():
-            return answer.result()
-        answer.cancel()  # Not decided yet: it will be skipped.
-        if pending.appended:
-            raise CommitTimedOut(self._group.creation.group_id, timeout_ms)
-        raise self._not_leader()
+        timer = loop.call_later(timeout_ms / 1_000, self._time_out, pending, timeout_ms)
+        try:
+            return await pending.answer
+        finally:
+            timer.cancel()
+
+    def _time_out(self, pending: _Pending[Command], timeout_ms: float) -> None:
+        """One that is not decided yet will be skipped."""
+        late = CommitTimedOut(self._group.creation.group_id, timeout_ms)
+        _Outcome(pending, None, late if pending.appended else self._not_leader()).tell()
 
     async def read(
         self, function: Callable[[State], Answer], timeout_ms: float, *, linearizable: bool = True
@@ -315,8 +317,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             if size_bytes >= self._limits.batch_bytes:
                 break
             pending = self._queue.popleft()
-            if pending.answer.done():
-                continue
+            if pending.answer.done() and not pending.answer.cancelled():
+                continue  # Timed out. One whose caller was cancelled goes on.
             try:
                 decision = self._machine.decide(state, pending.command)
                 encoded = [self._machine.encode(record) for record in decision.records]
@@ -479,9 +481,3 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def _lost(self) -> LeadershipLost:
         return LeadershipLost(self._group.creation.group_id, self._group.term)
-
-
-def _retrieve(answer: Future[object]) -> None:
-    """A caller that was cancelled does not fetch the error; that is no defect."""
-    if not answer.cancelled():
-        answer.exception()

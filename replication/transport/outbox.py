@@ -22,16 +22,17 @@ from replication.v1.peer_service_mapping import (
     heartbeat_answer_to_proto,
     heartbeat_to_proto,
 )
+from replication.wakeup import Wakeup
 
 _MESSAGES_PER_SEND = 2_000
 """Votes and the like in one message: keeps one below 100 KB and a few milliseconds."""
 
 
 class Outbox(ABC):
-    """Base of all: an event that the sending task waits for."""
+    """Base of all: what the sending task waits for."""
 
     def __init__(self) -> None:
-        self._filled = asyncio.Event()
+        self._filled = Wakeup()
         self.dropped = 0
         """Messages dropped at the bound since the start."""
 
@@ -43,13 +44,9 @@ class Outbox(ABC):
     def clear(self) -> None:
         """Forget what waits: the stream it was meant for is gone."""
 
-    def _put(self) -> None:
-        self._filled.set()
-
-    async def wait(self) -> None:
-        """Until something may wait."""
-        self._filled.clear()
-        await self._filled.wait()
+    def wait(self) -> asyncio.Future[None]:
+        """Until something may wait; call it when `take` found nothing."""
+        return self._filled.wait()
 
 
 class ControlOutbox(Outbox):
@@ -64,18 +61,18 @@ class ControlOutbox(Outbox):
 
     def put_heartbeat(self, heartbeat: Heartbeat) -> None:
         self._heartbeat = heartbeat
-        self._put()
+        self._filled.notify()
 
     def put(self, group_id: GroupId, message: wire.ControlMessage) -> None:
         if len(self._messages) >= self._messages_max:
             self.dropped += 1
             return
         self._messages.append((group_id, message))
-        self._put()
+        self._filled.notify()
 
     def announce(self, announcement: Announcement) -> None:
         self._announcements[announcement.group_id] = announcement
-        self._put()
+        self._filled.notify()
 
     def take(self) -> bytes | None:
         if self._heartbeat is None and not self._messages and not self._announcements:
@@ -107,14 +104,14 @@ class ControlReplies(Outbox):
 
     def put_answer(self, answer: HeartbeatAnswer) -> None:
         self._answer = answer
-        self._put()
+        self._filled.notify()
 
     def put(self, group_id: GroupId, message: wire.ControlReply) -> None:
         if len(self._messages) >= self._messages_max:
             self.dropped += 1
             return
         self._messages.append((group_id, message))
-        self._put()
+        self._filled.notify()
 
     def take(self) -> bytes | None:
         if self._answer is None and not self._messages:
@@ -159,7 +156,7 @@ class AppendOutbox(Outbox):
     def put(self, group_id: GroupId, message: AppendEntries, frames: bytes) -> None:
         self._appends.append((group_id, message, frames))
         self.queued_bytes += len(frames)
-        self._put()
+        self._filled.notify()
 
     def take(self) -> bytes | None:
         if not self._appends:
@@ -196,7 +193,7 @@ class AppendReplies(Outbox):
             self.dropped += 1
             return
         self._responses.append((group_id, message))
-        self._put()
+        self._filled.notify()
 
     def take(self) -> bytes | None:
         if not self._responses:

@@ -8,12 +8,12 @@ Invariant: at most REPLIES_MAX answers wait; a member that lets more come up is 
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
 from consumer_groups.coordinator.state import Member
 from consumer_groups.types import GroupName, MemberId
 from replication.errors import Overloaded
+from replication.wakeup import Wakeup
 
 REPLIES_MAX: Final = 256
 
@@ -31,7 +31,7 @@ class MemberSession:
         self._seen: Member | None = None
         self._assignment_due = False
         self._replies: list[bytes] = []
-        self._wake = asyncio.Event()
+        self._wake = Wakeup()
 
     def follow(self, member: Member) -> None:
         """The member is this now; if that concerns it, it is told."""
@@ -47,7 +47,7 @@ class MemberSession:
     def tell_assignment(self) -> None:
         """Send what the member owns, as it is when it is sent."""
         self._assignment_due = True
-        self._wake.set()
+        self._wake.notify()
 
     def reply(self, message: bytes) -> None:
         """Send an answer."""
@@ -55,18 +55,18 @@ class MemberSession:
             self.end(Overloaded("queue of answers to a member", REPLIES_MAX, REPLIES_MAX))
             return
         self._replies.append(message)
-        self._wake.set()
+        self._wake.notify()
 
     def end(self, reason: Exception | None) -> None:
         """End the stream once the answers that wait are sent. The first reason counts."""
         if not self.ended:
             self.ended, self.reason = True, reason
-            self._wake.set()
+            self._wake.notify()
 
     async def something_to_send(self) -> None:
         """Returns when there is an assignment or an answer to be sent, or the stream ends."""
-        await self._wake.wait()
-        self._wake.clear()
+        if not (self._assignment_due or self._replies or self.ended):
+            await self._wake.wait()
 
     def take_assignment_due(self) -> bool:
         """An assignment is to be sent now."""

@@ -50,6 +50,7 @@ class RealFile:
     def __init__(
         self, path: str, descriptor: int, calls: FileCalls, threads: DiskThreads, *, journal: bool
     ) -> None:
+        self._loop = asyncio.get_running_loop()
         self._path = path
         self._descriptor = descriptor
         self._calls = calls
@@ -138,7 +139,7 @@ class RealFile:
     def _start(self, operation: _Operation, work: Callable[[], object]) -> asyncio.Future[Any]:
         """Submit the operation, now or when those that it conflicts with are done."""
         self._check_open()
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[Any] = self._loop.create_future()
 
         def finished() -> None:
             self._pending.remove(operation)

@@ -27,6 +27,7 @@ from typing import Final
 
 from replication.errors import StorageFailed, invariant
 from replication.ports import Disk
+from replication.wakeup import Wakeup
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.file_supply import FileSupply
 from streamlog.storage.journal.frame import (
@@ -138,7 +139,7 @@ class Journal:
             may_grow=may_grow,
         )
         self._current: _Current | None = None
-        self._wake = asyncio.Event()
+        self._wake = Wakeup()
         self._mark_due = False
         self._idle_timer: asyncio.TimerHandle | None = None
         self._flusher: asyncio.Task[None] | None = None
@@ -177,7 +178,7 @@ class Journal:
         """Flush everything and a last MARK, then close. After a failure only close."""
         if self._flusher is not None:
             self._stopping = True
-            self._wake.set()
+            self._wake.notify()
             await self._flusher
         await self._supply.close()
         if self._current is not None:
@@ -223,7 +224,7 @@ class Journal:
         invariant(size <= self._settings.frame_bytes_max, "frame fits into a file", size=size)
         self._pending.append(frame)
         self._pending_bytes += size
-        self._wake.set()
+        self._wake.notify()
 
     def file_holding(self, lsn: int) -> int:
         """Sequence of the file that holds (or will hold) the frame."""
@@ -245,7 +246,6 @@ class Journal:
                 if not self._pending and not self._mark_due:
                     if self._stopping:
                         break
-                    self._wake.clear()
                     await self._wake.wait()
                     continue
                 await self._flush()
@@ -326,13 +326,14 @@ class Journal:
 
     def _schedule_idle_mark(self) -> None:
         if not self._pending:
-            loop = asyncio.get_running_loop()
+            assert self._flusher is not None
+            loop = self._flusher.get_loop()
             self._idle_timer = loop.call_later(self._settings.idle_mark_ms / 1000, self._idle)
 
     def _idle(self) -> None:
         self._idle_timer = None
         self._mark_due = True
-        self._wake.set()
+        self._wake.notify()
 
     def _fail(self, error: OSError) -> None:
         if self._failure is not None:

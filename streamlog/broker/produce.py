@@ -1,7 +1,7 @@
 """The Produce stream: batches in, results out, several requests in flight.
 
-One task reads, judges and proposes; results are put together by the callbacks of the commits; a
-second task writes them. Neither waits for a commit, so a stream takes as many batches as its
+One task reads, judges and proposes; results are put together by the callbacks of the commits, and
+sent by `results`. Nothing waits for a commit, so a stream takes as many batches as its
 budget of bytes allows, and many streams share one group commit of the journal.
 
 Invariants:
@@ -18,14 +18,14 @@ from collections import deque
 from dataclasses import dataclass
 
 from replication.errors import ReplicationError
-from replication.ports import Clock, ServerStream
+from replication.ports import Clock, PrincipalKind, ServerStream
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.compression import BatchRecoder
 from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.duplex import run_duplex
 from streamlog.broker.error_mapping import parse, to_proto
 from streamlog.broker.partition import Append, Partition
 from streamlog.broker.partitions import Partitions
+from streamlog.broker.results import Results
 from streamlog.broker.timestamps import check_timestamps
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
@@ -91,14 +91,14 @@ class _ProduceStream:
         self._stream = stream
         self._budget = ByteBudget(service.stream_budget_bytes)
         self._queues: dict[PartitionKey, deque[_Pending]] = {}
-        self._results: list[log_service_pb2.ProduceResult] = []
-        self._unanswered = 0
-        self._wake = asyncio.Event()
-        self._input_ended = False
+        self._results: Results[log_service_pb2.ProduceResult] = Results(
+            stream, log_service_pb2.ProduceResponse
+        )
+        self._from_gateway = stream.call.principal.kind is PrincipalKind.NODE
 
     async def run(self) -> None:
         try:
-            await run_duplex(self._read(), self._write(), drain=True)
+            await self._results.serve(self._read())
         finally:
             self._service.counters.stream_budget_waits += self._budget.waits
 
@@ -123,8 +123,6 @@ class _ProduceStream:
                     self._budget.give(size)
                     raise
                 self._accept(entry, size, received_ms)
-        self._input_ended = True
-        self._wake.set()
 
     def _accept(
         self, entry: log_service_pb2.ProduceEntry, size_bytes: int, received_ms: float
@@ -145,7 +143,7 @@ class _ProduceStream:
             received_ms,
             self._service.clock.monotonic_ms(),
         )
-        self._unanswered += 1
+        self._results.expect()
         queue = self._queues.get(key)
         if queue is None:
             queue = self._queues[key] = deque()
@@ -161,7 +159,10 @@ class _ProduceStream:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {entry.topic_id}")
         check_not_internal(topic.name)
         draft = self._service.validator.validate(
-            entry.batch, topic_id=entry.topic_id, max_batch_bytes=topic.config.max_batch_bytes
+            entry.batch,
+            topic_id=entry.topic_id,
+            max_batch_bytes=topic.config.max_batch_bytes,
+            from_gateway=self._from_gateway,
         )
         draft = self._service.recoder.recode(draft, topic.config)
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
@@ -190,14 +191,12 @@ class _ProduceStream:
         queue = self._queues[key]
         while queue and queue[0].settled:
             head = queue.popleft()
-            self._results.append(self._result(head))
+            self._results.add(self._result(head))
             self._service.counters.produce_ms.add(now_ms - head.received_ms)
             self._budget.give(head.size_bytes)
             self._service.node_budget.give(head.size_bytes)
-            self._unanswered -= 1
         if not queue:
             del self._queues[key]
-        self._wake.set()
 
     def _result(self, pending: _Pending) -> log_service_pb2.ProduceResult:
         append, partition = pending.append, pending.partition
@@ -225,14 +224,3 @@ class _ProduceStream:
             result.append_time_ms = append.append_time_ms
             result.duplicate = append.duplicate
         return result
-
-    async def _write(self) -> None:
-        while True:
-            await self._wake.wait()
-            self._wake.clear()
-            while self._results:
-                results, self._results = self._results, []
-                response = log_service_pb2.ProduceResponse(results=results)
-                await self._stream.send(response.SerializeToString())
-            if self._input_ended and not self._unanswered:
-                return

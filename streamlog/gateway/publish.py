@@ -20,7 +20,7 @@ from typing import Final
 from replication.ports import ServerStream
 from streamlog.broker import error_mapping
 from streamlog.broker.budget import ByteBudget
-from streamlog.broker.duplex import run_duplex
+from streamlog.broker.results import Results
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
@@ -67,7 +67,7 @@ class PublishService:
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until the client has no more and everything has its result."""
         publishing = _PublishStream(self, stream)
-        await run_duplex(publishing.read(), publishing.write(), drain=True)
+        await publishing.results.serve(publishing.read())
 
     async def send(self, record: PublishRecord, topic: str, done: Done) -> None:
         """Hand a record to the producer; waits while its buffer is full. `done` is called once,
@@ -110,10 +110,7 @@ class _PublishStream:
     def __init__(self, service: PublishService, stream: ServerStream) -> None:
         self._service, self._stream = service, stream
         self._budget = ByteBudget(service.stream_budget_bytes)
-        self._results: list[PublishResult] = []
-        self._unanswered = 0
-        self._input_ended = False
-        self._wake = asyncio.Event()
+        self.results: Results[PublishResult] = Results(stream, PublishResponse)
 
     async def read(self) -> None:
         while (data := await self._stream.receive()) is not None:
@@ -122,26 +119,12 @@ class _PublishStream:
             for record in request.records:
                 size_bytes = len(record.value) + len(record.key) + RECORD_OVERHEAD_BYTES
                 await self._budget.take(size_bytes)
-                self._unanswered += 1
+                self.results.expect()
                 await self._service.send(record, request.topic, partial(self._done, size_bytes))
-        self._input_ended = True
-        self._wake.set()
 
     def _done(self, size_bytes: int, result: PublishResult) -> None:
         self._budget.give(size_bytes)
-        self._unanswered -= 1
-        self._results.append(result)
-        self._wake.set()
-
-    async def write(self) -> None:
-        while True:
-            await self._wake.wait()
-            self._wake.clear()
-            while self._results:
-                results, self._results = self._results, []
-                await self._stream.send(PublishResponse(results=results).SerializeToString())
-            if self._input_ended and not self._unanswered:
-                return
+        self.results.add(result)
 
 
 def _check(request: PublishRequest) -> None:

@@ -58,9 +58,15 @@ class BatchValidator:
         self._decompressor = new_decompressor()
 
     def validate(
-        self, batch: batch_pb2.RecordBatch, *, topic_id: int, max_batch_bytes: int
+        self,
+        batch: batch_pb2.RecordBatch,
+        *,
+        topic_id: int,
+        max_batch_bytes: int,
+        from_gateway: bool = False,
     ) -> BatchDraft:
-        """The batch as a draft of a frame of this topic.
+        """The batch as a draft of a frame of this topic. `from_gateway`: a node made it of records
+        that it had parsed, so it is not inflated and parsed again.
 
         Raises StreamlogError: BATCH_TOO_LARGE (payload above `max_batch_bytes`), CORRUPT_BATCH
         (checksum), INVALID_BATCH (anything else; the message names value and range).
@@ -83,7 +89,8 @@ class BatchValidator:
                 f"payload_crc32c is {draft.payload_checksum:#010x}, header and payload give "
                 f"{checksum:#010x}",
             )
-        self._check_content(draft)
+        if not from_gateway:
+            self._check_content(draft)
         return draft
 
     def _check_content(self, draft: BatchDraft) -> None:

@@ -1,0 +1,57 @@
+"""Results of a stream: gathered, all sent, and no task while there are none."""
+
+import asyncio
+
+import pytest
+
+from replication.ports import ANONYMOUS, Call, CallFailed, StatusCode
+from streamlog.broker.results import Results
+from streamlog.v1.record_service_pb2 import PublishResponse, PublishResult
+
+
+class Stream:
+    call = Call("/Publish", ANONYMOUS, "clients", "a test")
+
+    def __init__(self, failure=None):
+        self.sent, self.failure = [], failure
+
+    async def receive(self):
+        await asyncio.Event().wait()
+
+    async def send(self, message):
+        if self.failure:
+            raise self.failure
+        self.sent.append([result.id for result in PublishResponse.FromString(message).results])
+
+
+async def test_the_call_lasts_until_every_result_is_sent():
+    """Those of one moment share a message; between them the call's task is the only one."""
+    stream = Stream()
+    results = Results(stream, PublishResponse)
+    tasks = asyncio.all_tasks()
+
+    async def read():
+        for _ in range(3):
+            results.expect()
+        results.add(PublishResult(id=1))
+        results.add(PublishResult(id=2))
+        await asyncio.sleep(0)
+        assert asyncio.all_tasks() == tasks
+        asyncio.get_running_loop().call_soon(results.add, PublishResult(id=3))
+
+    await results.serve(read())
+    assert stream.sent == [[1, 2], [3]]
+
+
+async def test_a_write_that_fails_ends_the_call():
+    """Though the client sends nothing: it waits for that result."""
+    stream = Stream(CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too large"))
+    results = Results(stream, PublishResponse)
+
+    async def read():
+        results.expect()
+        results.add(PublishResult(id=1))
+        await stream.receive()
+
+    with pytest.raises(CallFailed, match="too large"):
+        await asyncio.wait_for(results.serve(read()), 60)

@@ -102,10 +102,15 @@ class JournalFiles:
             self._window = (sequence, start, data)
         return data[offset - start : offset - start + length]
 
-    async def first_block(self, sequence: int) -> bytes:
-        """The block with a file's header, without a window of what follows."""
+    async def read_unbuffered(self, sequence: int, offset: int, length: int) -> bytes:
+        """As `read`, without a window of what follows: for whoever jumps about in the files."""
         file = await self._open(sequence)
-        return await file.read(0, BLOCK_BYTES)
+        data = file.read_nowait(offset, length)
+        return await file.read(offset, length) if data is None else data
+
+    async def first_block(self, sequence: int) -> bytes:
+        """The block with a file's header."""
+        return await self.read_unbuffered(sequence, 0, BLOCK_BYTES)
 
     async def size(self, sequence: int) -> int:
         """Bytes of a file."""

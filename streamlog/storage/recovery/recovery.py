@@ -436,7 +436,7 @@ class Recovery:
             )
 
     async def _append(self, segments: SegmentLog, replay: GroupReplay, piece: Piece) -> None:
-        data = await self._files.read(piece.file_sequence, piece.position, piece.length)
+        data = await self._files.read_unbuffered(piece.file_sequence, piece.position, piece.length)
         entries, frames = self._logs.codec.split(replay.creation, data)
         kept = sum(1 for entry in entries if entry.end <= piece.kept_end)
         if not kept:

@@ -24,10 +24,11 @@ from replication.types import (
     Replica,
     ReplicaId,
     Term,
+    value_object,
 )
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class Proposal:
     """An entry that the leader appended; it is not committed before `committed` is done.
 
@@ -203,7 +204,7 @@ class ForcedRecovery:
     """Members that are none any more. Should one of them come back, it is not listened to."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class KnownLeader:
     """What a node was told of a group's leader."""
 

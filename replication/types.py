@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, NewType
+from typing import Final, NewType, TypeVar, dataclass_transform
 
 NodeId = NewType("NodeId", int)
 """A node of the cluster, 1 to 2^31-1, chosen by the operator."""
@@ -39,7 +39,17 @@ NO_TERM = Term(0)
 SHARED_REPLICAS_MAX: Final = 1 << 16
 
 
-@dataclass(frozen=True, slots=True, order=True)
+T = TypeVar("T")
+
+
+@dataclass_transform(frozen_default=True, order_default=True)
+def value_object(cls: type[T]) -> type[T]:
+    """A dataclass that is frozen for the type checker only, for what is made for each batch: one
+    that is frozen at run time takes three times as long to make."""
+    return dataclass(slots=True, order=True, unsafe_hash=True)(cls)
+
+
+@value_object
 class LogPosition:
     """The end of a prefix of a log, ordered as Raft's election restriction orders logs.
 
@@ -92,12 +102,14 @@ class Membership:
 
     def replicas(self) -> tuple[Replica, ...]:
         """All members once, by replica id."""
+        if not self.learners and not self.old_voters:
+            return self.voters
         every = {r.replica_id: r for r in (*self.learners, *self.old_voters, *self.voters)}
         return tuple(every[key] for key in sorted(every))
 
     def is_voter(self, replica_id: ReplicaId) -> bool:
         """The replica votes in at least one of the configurations in force."""
-        return any(r.replica_id == replica_id for r in (*self.voters, *self.old_voters))
+        return replica_id in [r.replica_id for r in self.voters + self.old_voters]
 
     def find(self, replica_id: ReplicaId) -> Replica | None:
         """The member of that id, or None."""
@@ -158,7 +170,7 @@ class GroupCreation:
     where the group has agreed to."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class EntryMeta:
     """What replication needs to know of one entry; its bytes stay with the log.
 

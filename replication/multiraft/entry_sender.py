@@ -124,9 +124,9 @@ class EntrySender:
 
     def _is_copied_to(self, effect: SendEntries) -> bool:
         """A learner lacks more than the entries that came in last."""
-        if self._group.membership.is_voter(effect.to):
+        if self._recent and effect.previous.end >= self._recent[0][0]:
             return False
-        return not self._recent or effect.previous.end < self._recent[0][0]
+        return not self._group.membership.is_voter(effect.to)
 
     async def _read_later(
         self, effect: SendEntries, node_id: NodeId, term: Term, end: Offset

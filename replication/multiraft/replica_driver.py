@@ -142,7 +142,7 @@ class ReplicaDriver(ABC):
             self.node.group_failed(self.group_id, error)
         finally:
             self._stepping = False
-        if not self._telling:
+        if self._news and not self._telling:
             self._tell()
 
     def _carry_out(self, effect: Effect, event: Event, frames: Frames) -> None:

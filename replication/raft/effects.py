@@ -8,7 +8,6 @@ WriteCompleted).
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
 from replication.raft.messages import Message
@@ -20,6 +19,7 @@ from replication.types import (
     ReplicaId,
     Term,
     WriteSequence,
+    value_object,
 )
 
 
@@ -32,12 +32,12 @@ class Role(Enum):
     LEADER = "leader"
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LeaderNoOp:
     """First entry of a leader's term (section 6.4)."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LogStartMoved:
     """The log begins at `start` from the moment this commits."""
 
@@ -48,7 +48,7 @@ ControlBody = LeaderNoOp | Membership | LogStartMoved
 """Bodies of control entries; each takes one offset."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class PersistHardState:
     """Make term and vote durable."""
 
@@ -56,7 +56,7 @@ class PersistHardState:
     state: HardState
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class AppendProposal:
     """Append the proposed entry at [base, end) in `term`."""
 
@@ -67,7 +67,7 @@ class AppendProposal:
     term: Term
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class AppendControl:
     """Frame and append a control entry at [base, base + 1) in `term`."""
 
@@ -77,7 +77,7 @@ class AppendControl:
     body: ControlBody
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class AppendReceived:
     """Append the entries of the AppendEntries just stepped, from index `first` on."""
 
@@ -85,7 +85,7 @@ class AppendReceived:
     first: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class TruncateLog:
     """Remove everything at and above `end`; always above the commit."""
 
@@ -93,7 +93,7 @@ class TruncateLog:
     end: Offset
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class Send:
     """Send a message once write `after` is durable (0: at once)."""
 
@@ -101,7 +101,7 @@ class Send:
     after: WriteSequence
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class SendEntries:
     """Send the log from `previous` on, whole entries, at most `max_bytes` but at least one.
 
@@ -113,33 +113,33 @@ class SendEntries:
     max_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class BeginInstall:
     """Copy the committed log to the peer over the bulk stream, then InstallSucceeded/Failed."""
 
     to: ReplicaId
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class CommitAdvanced:
     """Everything below `end` is committed."""
 
     end: Offset
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LogStartCommitted:
     """A control entry that moves the log's start is committed: files below may go."""
 
     start: Offset
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class NotifyCommit:
     """Followers do not know the commit yet: step CommitFlush within a few milliseconds."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class RoleChanged:
     """Role, term or known leader changed."""
 
@@ -148,14 +148,14 @@ class RoleChanged:
     leader: ReplicaId | None
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LeadershipEstablished:
     """An entry of the leader's own term is committed: its commit is now the group's."""
 
     term: Term
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class MembershipChanged:
     """The configuration in force (from append on, section 4.1) changed, or became committed."""
 
@@ -163,14 +163,14 @@ class MembershipChanged:
     committed: bool
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class MembershipChangeRejected:
     """ChangeMembership was not taken up."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ReadReady:
     """Reads of `context` may be served once `commit_end` is applied."""
 
@@ -178,7 +178,7 @@ class ReadReady:
     commit_end: Offset
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ReadRefused:
     """Not the leader (any more): ask elsewhere."""
 

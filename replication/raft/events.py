@@ -6,8 +6,6 @@ follows for this group, so that an idle group runs no code.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from replication.raft.messages import Message
 from replication.types import (
     LogPosition,
@@ -16,10 +14,11 @@ from replication.types import (
     ReplicaId,
     Term,
     WriteSequence,
+    value_object,
 )
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class MessageReceived:
     """A message for this replica. `leader_live`: the driver has heard, within the election
     timeout, from the node of the leader that this replica follows (votes are then refused,
@@ -29,12 +28,12 @@ class MessageReceived:
     leader_live: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ElectionTimeout:
     """No leader was heard for a (randomised) election timeout."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LeaderHeard:
     """A node heartbeat names `leader` as leading this group in `term`."""
 
@@ -42,14 +41,14 @@ class LeaderHeard:
     term: Term
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class HigherTermSeen:
     """A peer refused a heartbeat because its replica is in a later term."""
 
     term: Term
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LivePeersChanged:
     """Replicas (without the local one) whose nodes answered within the election timeout.
 
@@ -60,14 +59,14 @@ class LivePeersChanged:
     live: frozenset[ReplicaId]
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class WriteCompleted:
     """This write, and every earlier one of the group, is durable."""
 
     write: WriteSequence
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class Propose:
     """A leader's client wants an entry of `span` offsets appended. The driver asks only a leader.
 
@@ -79,14 +78,14 @@ class Propose:
     size_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ProposeLogStart:
     """Move the log's start by a committed control entry; at or below the commit."""
 
     start: Offset
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class EntriesSent:
     """The driver carried out SendEntries: everything in [previous.end, end) is on its way.
 
@@ -99,38 +98,38 @@ class EntriesSent:
     size_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class PeerDisconnected:
     """The append stream to the peer broke: what was in flight may be lost."""
 
     peer: ReplicaId
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class CommitFlush:
     """The driver's moment (a few ms after NotifyCommit) to tell followers of the commit."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ReadRequested:
     """A linearizable read: answer ReadReady when leadership is confirmed."""
 
     context: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class TransferLeadership:
     """Hand leadership over to this voter."""
 
     to: ReplicaId
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class TransferExpired:
     """The transfer took longer than an election timeout: take proposals again."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ChangeMembership:
     """Bring the group to these voters and learners, through a joint configuration if voters
     change; refused while another change is under way, or before an entry of the term committed."""
@@ -139,7 +138,7 @@ class ChangeMembership:
     """`old_voters` empty."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class ForceMembership:
     """The majority is gone for good, says an operator: go on with these members as the only
     voters, and with this replica's log, in a new recovery epoch (`recovery_epochs`). What the lost
@@ -149,7 +148,7 @@ class ForceMembership:
     """This replica among them; the others' logs should not hold more."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LeaderAnnounced:
     """Some node says that it leads the group in `term`: when that is of a later recovery epoch, the
     group went on without what this replica lacks."""
@@ -157,7 +156,7 @@ class LeaderAnnounced:
     term: Term
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class InstallSucceeded:
     """The peer holds a copy of the committed log up to `end`, fsynced."""
 
@@ -165,14 +164,14 @@ class InstallSucceeded:
     end: LogPosition
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class InstallFailed:
     """The copy did not get through; begin again when the peer answers."""
 
     peer: ReplicaId
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LogInstalled:
     """This replica's log was replaced by a durable copy of committed bytes."""
 
@@ -184,13 +183,13 @@ class LogInstalled:
     """(offset of the entry, start) of the entries that move its start; committed, as all of it."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class CopyWanted:
     """Part of this replica's log is damaged, and the others have let theirs go: ask the leader for
     a snapshot install. Nothing of what the replica promised is in doubt: it goes on meanwhile."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LogReleased:
     """A state machine's snapshot covers the log below `start`; it was trimmed locally."""
 

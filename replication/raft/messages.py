@@ -5,12 +5,10 @@ The wire forms are in proto/replication/v1/peer_service.proto; `replication/tran
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
-from replication.types import EntryMeta, LogPosition, Offset, ReplicaId, Term
+from replication.types import EntryMeta, LogPosition, Offset, ReplicaId, Term, value_object
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class VoteRequest:
     """RequestVote (Raft thesis section 3.4); with `pre_vote` the question of section 9.6."""
 
@@ -22,7 +20,7 @@ class VoteRequest:
     leadership_transfer: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class VoteResponse:
     """The answer; a granted pre-vote carries the term that was asked about."""
 
@@ -33,7 +31,7 @@ class VoteResponse:
     pre_vote: bool
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class AppendEntries:
     """Entries that connect to `previous`; without entries a probe or news of the commit."""
 
@@ -46,7 +44,7 @@ class AppendEntries:
     entries: tuple[EntryMeta, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class AppendEntriesResponse:
     """The answer; sent when the writes it speaks of are fsynced.
 
@@ -68,7 +66,7 @@ class AppendEntriesResponse:
     wants_copy: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class TimeoutNow:
     """The leader asks the target of a transfer to campaign at once (section 3.10)."""
 
@@ -77,7 +75,7 @@ class TimeoutNow:
     term: Term
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LeadershipProbe:
     """Do you still follow me? For ReadIndex (section 6.4)."""
 
@@ -87,7 +85,7 @@ class LeadershipProbe:
     context: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LeadershipEcho:
     """The answer, with the receiver's own term."""
 

@@ -17,10 +17,11 @@ from replication.types import (
     Offset,
     ReplicaId,
     Term,
+    value_object,
 )
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class LedGroup:
     """A group that the sender of a heartbeat leads; in a refusal `leader` is 0 and `term` the
     refusing replica's own (0: there is no such replica)."""
@@ -63,7 +64,7 @@ class HeartbeatAnswer:
     """What the answering node's own clock shows, Unix milliseconds; 0: its version does not tell."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class Announcement:
     """`leader` leads the group in `term`; unpersisted news for all nodes."""
 

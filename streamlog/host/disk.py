@@ -13,7 +13,7 @@ import errno
 import os
 import shutil
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import TypeVar
 
 from streamlog.host.directory_lock import DirectoryLock
@@ -160,10 +160,9 @@ class RealDisk:
         return DirectoryLock(self._root)
 
     def _resolve(self, path: str) -> Path:
-        relative = PurePosixPath(path)
-        if relative.is_absolute() or ".." in relative.parts:
+        if path.startswith("/") or ".." in path.split("/"):
             raise OSError(errno.EINVAL, "the path leaves the data directory", path)
-        return self._root / relative
+        return self._root / path
 
     def _started(self) -> DiskThreads:
         if self._threads is None:

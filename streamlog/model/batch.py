@@ -260,11 +260,12 @@ def payload_crc32c(fields: ProducerFields, payload: bytes) -> int:
     return checksum
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class BatchDraft:
     """A batch that is complete except for its place in the log.
 
-    Invariant: `payload_checksum` fits the other fields.
+    Invariant: `payload_checksum` fits the other fields. Never changed once it is handed on; not
+    frozen only because that would triple what it costs to make.
     """
 
     topic_id: int
@@ -402,7 +403,8 @@ def draft_of_payload(
         payload=payload,
         payload_checksum=0,
     )
-    return replace(draft, payload_checksum=payload_crc32c(draft, payload))
+    draft.payload_checksum = payload_crc32c(draft, payload)
+    return draft
 
 
 def frame_length(buffer: bytes, position: int) -> int | None:

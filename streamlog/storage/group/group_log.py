@@ -56,7 +56,6 @@ from streamlog.storage.segments.time_lookup import find_record, find_timestamp
 from streamlog.storage.storage_codec import (
     LogStartsAt,
     MembershipsAt,
-    log_starts_of,
     pending_log_starts,
     rebase_memberships,
 )
@@ -232,12 +231,11 @@ class GroupLog:
         size = sum(map(len, frames))
         place = segments.append(frames, entries)
         self._host.appended(size)
-        added = tuple((e.base, e.membership) for e in entries if e.membership is not None)
-        if added:
-            self._memberships = (*self._memberships, *added)
-        moves = log_starts_of(entries)
-        if moves:
-            self._log_starts = (*self._log_starts, *moves)
+        for entry in entries:
+            if entry.membership is not None:
+                self._memberships = (*self._memberships, (entry.base, entry.membership))
+            if entry.log_start is not None:
+                self._log_starts = (*self._log_starts, (entry.base, entry.log_start))
         group_id = self._creation.group_id
         if size >= self._direct_bytes:
             direct = DirectAppend(frames, entries, begin, place)

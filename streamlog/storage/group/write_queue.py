@@ -101,31 +101,16 @@ def append_frames(
 ) -> list[PendingFrame]:
     """Journal frames that hold the entries: one, or several when one would be too large."""
     pending: list[PendingFrame] = []
-    first, size, before = 0, APPEND_PREFIX_BYTES, begin
-
-    def close(stop: int) -> None:
-        nonlocal first, before
-        last = entries[stop - 1]
-        head = AppendHead(
-            before.end,
-            last.end,
-            before.term,
-            last.term,
-            any(
-                entry.membership is not None or entry.log_start is not None
-                for entry in entries[first:stop]
-            ),
-        )
-        content = [encode_append_head(head), *frames[first:stop]]
-        pending.append(PendingFrame(FrameKind.APPEND, group_id, content))
-        first, before = stop, LogPosition(last.term, last.end)
-
-    for index, frame in enumerate(frames):
-        if index > first and size + len(frame) > frame_bytes_max:
-            close(index)
-            size = APPEND_PREFIX_BYTES
-        size += len(frame)
-    close(len(frames))
+    first, size, before, configures = 0, APPEND_PREFIX_BYTES, begin, False
+    for stop, entry in enumerate(entries, start=1):
+        size += len(frames[stop - 1])
+        configures |= entry.membership is not None or entry.log_start is not None
+        if stop == len(frames) or size + len(frames[stop]) > frame_bytes_max:
+            head = AppendHead(before.end, entry.end, before.term, entry.term, configures)
+            content = [encode_append_head(head), *frames[first:stop]]
+            pending.append(PendingFrame(FrameKind.APPEND, group_id, content))
+            first, size, configures = stop, APPEND_PREFIX_BYTES, False
+            before = LogPosition(entry.term, entry.end)
     return pending
 
 

@@ -22,6 +22,8 @@ from typing import Final
 
 import google_crc32c
 
+from replication.types import value_object
+
 BLOCK_BYTES: Final = 4096
 FORMAT_VERSION: Final = 1
 MAGIC: Final = b"SLJOURNL"
@@ -73,7 +75,7 @@ class FrameHeader:
         return FRAME_HEADER_BYTES + self.length
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class Mark:
     """Content of a MARK frame: the head of one flush."""
 
@@ -83,7 +85,7 @@ class Mark:
     """Frames after the MARK."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class AppendHead:
     """What an APPEND frame says of its entries."""
 

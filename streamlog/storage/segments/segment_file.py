@@ -17,7 +17,7 @@ from typing import Final
 
 import google_crc32c
 
-from replication.types import GroupId, LogPosition, Offset, halves, whole
+from replication.types import GroupId, LogPosition, Offset, halves, value_object, whole
 from streamlog.model.batch import BatchHeader, CorruptFrame
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 
@@ -78,7 +78,7 @@ class SegmentInfo:
         return _HEAD.pack(*_HEAD_TAGS, google_crc32c.value(rest)) + rest
 
 
-@dataclass(frozen=True, slots=True)
+@value_object
 class SegmentPlace:
     """Where a run of frames lies in a segment file."""
 

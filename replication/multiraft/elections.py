@@ -78,7 +78,8 @@ class ElectionSchedule:
             if self._timer_at <= at_ms:
                 return
             self._timer.cancel()
-        delay_s = max(0.0, at_ms - self._clock.monotonic_ms()) / 1_000
+        # uvloop rounds to milliseconds: less than one would spin until the deadline.
+        delay_s = max(1.0, at_ms - self._clock.monotonic_ms()) / 1_000
         self._timer_at = at_ms
         self._timer = asyncio.get_running_loop().call_later(delay_s, self._fire)
 

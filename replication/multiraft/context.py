@@ -41,6 +41,7 @@ class NodeContext:
     liveness: Liveness
     elections: ElectionSchedule
     commit_rounds: Rounds
+    data_commit_rounds: Rounds
     retry_rounds: Rounds
     budget: NodeBudget
     writes: OutstandingWrites

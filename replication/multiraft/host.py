@@ -168,6 +168,7 @@ class MultiRaft:
             liveness=self._liveness,
             elections=ElectionSchedule(clock, settings.elections_per_second, self._elect),
             commit_rounds=Rounds(settings.commit_flush_ms, self._flush_commit),
+            data_commit_rounds=Rounds(settings.data_commit_flush_ms, self._flush_commit),
             retry_rounds=Rounds(settings.retry_interval_ms / 2, self._retry),
             budget=NodeBudget(
                 settings.node_uncommitted_bytes_max, settings.node_unsynced_bytes_max
@@ -354,6 +355,7 @@ class MultiRaft:
 
     def _close(self, group: Group) -> None:
         self._node.commit_rounds.discard(group.group_id)
+        self._node.data_commit_rounds.discard(group.group_id)
         self._node.retry_rounds.discard(group.group_id)
         for directories in self._directories.values():
             directories.pop(group.group_id, None)
@@ -424,6 +426,7 @@ class MultiRaft:
         self._liveness.stop()
         self._node.elections.stop()
         self._node.commit_rounds.stop()
+        self._node.data_commit_rounds.stop()
         self._node.retry_rounds.stop()
         for group in list(self._groups.values()):
             group.stop(error)

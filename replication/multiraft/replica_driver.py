@@ -53,6 +53,7 @@ from replication.raft.events import Event, MessageReceived, WriteCompleted
 from replication.raft.messages import AppendEntries, Message
 from replication.raft.replica import RaftReplica
 from replication.types import (
+    METADATA_GROUP,
     EntryMeta,
     GroupCreation,
     GroupId,
@@ -159,8 +160,10 @@ class ReplicaDriver(ABC):
                 self.commit_end = effect.end
                 self._commit_advanced(effect.end)
                 self._note(lambda observer: observer.committed(effect.end))
-            case NotifyCommit():
+            case NotifyCommit() if self.group_id == METADATA_GROUP:
                 self.node.commit_rounds.add(self.group_id)
+            case NotifyCommit():
+                self.node.data_commit_rounds.add(self.group_id)
             case PersistHardState():
                 self._wrote(effect.write)
                 self.log.save_hard_state(effect.write, effect.state)

@@ -20,6 +20,7 @@ _RANGES: dict[str, tuple[float, float]] = {
     "election_timeout_ms": (50, 60_000),
     "heartbeat_interval_ms": (5, 20_000),
     "commit_flush_ms": (0, 1_000),
+    "data_commit_flush_ms": (0, 1_000),
     "retry_interval_ms": (10, 10_000),
     "elections_per_second": (1, 1_000_000),
     "append_bytes_max": (4 << 10, 64 << 20),
@@ -50,6 +51,9 @@ class ReplicationSettings:
     """Between two heartbeats to a node; at most a third of the election timeout."""
     commit_flush_ms: float = 4.0
     """How long followers may stay uninformed of a commit when no entries go out."""
+    data_commit_flush_ms: float = 50.0
+    """The same for all groups but the metadata. Their followers serve nobody, and
+    by then the next entries have mostly told it."""
     retry_interval_ms: float = 400.0
     """A probe without an answer is repeated after this."""
     elections_per_second: float = 1_000.0

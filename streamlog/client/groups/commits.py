@@ -119,7 +119,8 @@ class Commits:
             self._waiting.appendleft(commit)
             return False
         commit.end(None if error is None else refused(error, commit.names))
-        self.due.set()
+        if self._waiting:
+            self.due.set()
         return True
 
     def failed(self, sequence: int, error: ClientError) -> None:

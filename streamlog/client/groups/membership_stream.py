@@ -66,6 +66,7 @@ class _Call:
         self.subscribing: int | None = None
         """Sequence of the heartbeat behind a changed subscription: its answer means taken."""
         self.said_leave = False
+        self.timer: asyncio.TimerHandle | None = None
 
 
 class MembershipStream:
@@ -224,7 +225,7 @@ class MembershipStream:
                 self._fetcher.wake()  # Records may be handed out again, if they might not.
                 self._wake.set()
             case "commit":
-                self._committed(response.commit)
+                self._committed(call, response.commit)
             case "error":
                 self._answered_with(call, from_wire(response.error))
             case None:
@@ -240,6 +241,7 @@ class MembershipStream:
             self._alone_since_ms = self._refused_since_ms = None
             self._backoff.reset()
             call.next_beat_ms = self._clock.monotonic_ms() + self._member.heartbeat_interval_ms
+            self._watch(call)
             if self._wanted is not None and self._wanted[0] is self._joined_with:
                 self._subscribed()
         self._member.released.update(dict.fromkeys(change.given_up))
@@ -261,12 +263,12 @@ class MembershipStream:
             taken.set_exception(error)
         return True
 
-    def _committed(self, answer: pb.MemberCommitAnswer) -> None:
+    def _committed(self, call: _Call, answer: pb.MemberCommitAnswer) -> None:
         error = from_wire(answer.error) if answer.HasField("error") else None
         if not self._commits.answered(answer.sequence, error):
             pause_ms = max(COMMIT_RETRY_MS, 0 if error is None else error.retry_after_ms)
             self._commit_after_ms = self._clock.monotonic_ms() + pause_ms
-        self._wake.set()
+            self._watch(call)
 
     def _answered_with(self, call: _Call, error: ClientError) -> None:
         """A later join was refused; or an acknowledgement, and then an assignment follows."""
@@ -375,38 +377,39 @@ class MembershipStream:
     # Sending.
 
     async def _send_loop(self, call: _Call) -> None:
+        self._watch(call)
         try:
             while not call.over:
-                now_ms = self._clock.monotonic_ms()
-                if self._member.is_silent(now_ms):
-                    call.stream.cancel()
-                    return
                 self._wake.clear()
-                for request in self._due(call, now_ms):
-                    await self._send(call, request)
-                await self._something(call)
+                for request in self._due(call, self._clock.monotonic_ms()):
+                    await call.stream.send(request.SerializeToString())
+                await self._wake.wait()
         except TransportError:
             call.stream.cancel()  # `receive` says why.
-        except TimeoutError:
-            call.stream.cancel()
+        finally:
+            if call.timer is not None:
+                call.timer.cancel()
 
-    async def _send(self, call: _Call, request: pb.MemberRequest) -> None:
-        timeout_s = self._member.session_timeout_ms / 1_000
-        async with asyncio.timeout(timeout_s):
-            await call.stream.send(request.SerializeToString())
-
-    async def _something(self, call: _Call) -> None:
-        """Returns when there is something to send, or it is time to look."""
-        until_ms = call.next_beat_ms
+    def _watch(self, call: _Call) -> None:
+        """Wake the sender when a heartbeat is due, and give up a coordinator that is silent, also
+        while a send waits for it. One timer a heartbeat, however many commits there are."""
+        if call.timer is not None:
+            call.timer.cancel()
+        if call.over:
+            return
         now_ms = self._clock.monotonic_ms()
-        if self._commit_after_ms > now_ms:
-            until_ms = min(until_ms, self._commit_after_ms)
-        try:
-            # A timer that fires a little early must not make this spin.
-            async with asyncio.timeout(max(until_ms - now_ms, 1.0) / 1_000):
-                await self._wake.wait()
-        except TimeoutError:
-            pass
+        if self._member.is_silent(now_ms):
+            call.stream.cancel()
+            return
+        self._wake.set()
+        due_ms = (
+            call.next_beat_ms,
+            self._commit_after_ms,
+            now_ms + self._member.heartbeat_interval_ms,
+        )
+        # A timer that fires a little early must not make this spin.
+        wait_ms = max(min(at for at in due_ms if at > now_ms) - now_ms, 1.0)
+        call.timer = asyncio.get_running_loop().call_later(wait_ms / 1_000, self._watch, call)
 
     def _due(self, call: _Call, now_ms: float) -> list[pb.MemberRequest]:
         """What is to be sent now, in this order."""

@@ -264,4 +264,5 @@ class Progress:
             return  # It went on meanwhile.
         course.done, course.said_at = min(sent.offset, handed), handed
         self._moved.pop(pair, None)
-        self.advanced.set()
+        if pair in self._in_hand:
+            self.advanced.set()

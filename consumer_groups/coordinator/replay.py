@@ -6,6 +6,7 @@ or member that is not there changes nothing.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
@@ -28,6 +29,7 @@ from consumer_groups.records import (
 from consumer_groups.types import (
     Commit,
     Epoch,
+    GroupName,
     MemberId,
     PartitionNumber,
     TopicId,
@@ -52,12 +54,33 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
         case _:
             if group is None:
                 return state
-            after = changed(group, record)
-            return CoordinatorState(
-                state.groups.put(after),
-                state.epoch_floor,
-                state.commit_count + after.commit_count - group.commit_count,
-            )
+            return _with_group(state, group, changed(group, record))
+
+
+def replay_all(state: CoordinatorState, records: Iterable[Record]) -> CoordinatorState:
+    """As `replay` for each in turn; but the commits of a group between two other records copy its
+    committed offsets once, not once each."""
+    commits: dict[GroupName, list[OffsetsCommitted]] = {}
+    for record in records:
+        if isinstance(record, OffsetsCommitted):
+            commits.setdefault(record.group, []).append(record)
+        else:
+            state, commits = replay(_with_commits(state, commits), record), {}
+    return _with_commits(state, commits)
+
+
+def _with_commits(
+    state: CoordinatorState, commits: dict[GroupName, list[OffsetsCommitted]]
+) -> CoordinatorState:
+    for name, records in commits.items():
+        if (group := state.groups.get(name)) is not None:
+            state = _with_group(state, group, _committed(group, records))
+    return state
+
+
+def _with_group(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
+    commit_count = state.commit_count + after.commit_count - before.commit_count
+    return CoordinatorState(state.groups.put(after), state.epoch_floor, commit_count)
 
 
 def created(record: GroupCreated) -> Group:
@@ -74,6 +97,8 @@ def created(record: GroupCreated) -> Group:
 def changed(group: Group, record: Record) -> Group:
     """The group after a record about it."""
     match record:
+        case OffsetsCommitted():
+            return _committed(group, [record])
         case MemberJoined():
             return _joined(group, record)
         case MemberRemoved():
@@ -97,8 +122,6 @@ def changed(group: Group, record: Record) -> Group:
             return _reconciled(group, record)
         case PartitionsFenced():
             return _fenced(group, record.partitions)
-        case OffsetsCommitted():
-            return _committed(group, record)
         case OffsetsForgotten():
             return _forgotten(group, record)
         case GroupCreated():
@@ -219,21 +242,19 @@ def _fenced(group: Group, partitions: tuple[TopicPartition, ...]) -> Group:
     return replace(group, members=members, owners=owners)
 
 
-def _committed(group: Group, record: OffsetsCommitted) -> Group:
-    at_ms = record.at_ms
+def _committed(group: Group, records: Iterable[OffsetsCommitted]) -> Group:
     touched: dict[TopicId, dict[PartitionNumber, Commit]] = {}
-    count = group.commit_count
-    for (topic_id, number), offset, leader_term, metadata in record.offsets:
-        commits = touched.get(topic_id)
-        if commits is None:
-            commits = touched[topic_id] = dict(group.commits.get(topic_id, {}))
-        count += number not in commits
-        commits[number] = Commit(offset, leader_term, metadata, at_ms)
+    count, version = group.commit_count, group.catalog_version
+    for record in records:
+        version = max(version, record.catalog_version)
+        for (topic_id, number), offset, leader_term, metadata in record.offsets:
+            commits = touched.get(topic_id)
+            if commits is None:
+                commits = touched[topic_id] = dict(group.commits.get(topic_id, {}))
+            count += number not in commits
+            commits[number] = Commit(offset, leader_term, metadata, record.at_ms)
     return replace(
-        group,
-        commits={**group.commits, **touched},
-        commit_count=count,
-        catalog_version=max(group.catalog_version, record.catalog_version),
+        group, commits={**group.commits, **touched}, commit_count=count, catalog_version=version
     )
 
 

@@ -15,7 +15,7 @@ Invariant: granted epoch <= member epoch <= target epoch = group epoch while the
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -124,7 +124,7 @@ class Groups(Mapping[GroupName, Group]):
 
     def __init__(
         self,
-        buckets: tuple[dict[GroupName, Group], ...] | None = None,
+        buckets: Sequence[dict[GroupName, Group]] | None = None,
         size: int = 0,
     ) -> None:
         self._buckets = buckets if buckets is not None else tuple({} for _ in range(BUCKETS))
@@ -162,7 +162,8 @@ class Groups(Mapping[GroupName, Group]):
         return self._changed(place, bucket)
 
     def _changed(self, place: int, bucket: dict[GroupName, Group]) -> Groups:
-        buckets = (*self._buckets[:place], bucket, *self._buckets[place + 1 :])
+        buckets = list(self._buckets)
+        buckets[place] = bucket
         return Groups(buckets, self._size + len(bucket) - len(self._buckets[place]))
 
 

@@ -208,9 +208,7 @@ class AppliedState(Generic[State, Record]):
         records = [
             (offset, self._machine.decode(value)) for offset, value in self._codec.values(frames)
         ]
-        state = self.state
-        for offset, record in records:
-            state = self._machine.replay(state, record, offset)
+        state = self._machine.replay_all(self.state, records)
         self.state, self.end, self._end_term = state, entries[-1].end, entries[-1].term
         self._bytes_since_snapshot += len(frames)
         self._records_since_snapshot += len(records)

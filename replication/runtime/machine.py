@@ -12,6 +12,7 @@ Source of the shape: Kafka's CoordinatorRuntime.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
@@ -46,6 +47,12 @@ class StateMachine(Protocol[State, Command, Record]):
     def replay(self, state: State, record: Record, offset: Offset) -> State:
         """The state after the record that was appended at `offset`."""
         ...
+
+    def replay_all(self, state: State, records: Sequence[tuple[Offset, Record]]) -> State:
+        """The state after each of them in turn. A machine may know a shorter way to it."""
+        for offset, record in records:
+            state = self.replay(state, record, offset)
+        return state
 
     def encode(self, record: Record) -> bytes:
         """For the log."""

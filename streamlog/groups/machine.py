@@ -5,8 +5,11 @@ Both packages stand alone, so that each has its own `Decision`; this is the seam
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from consumer_groups.commands import Command
 from consumer_groups.coordinator.machine import CoordinatorMachine
+from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
 from replication.runtime.machine import Decision
@@ -34,6 +37,12 @@ class GroupMachine:
     def replay(self, state: CoordinatorState, record: Record, offset: Offset) -> CoordinatorState:
         """The state after a record."""
         return self._machine.replay(state, record, offset)
+
+    def replay_all(
+        self, state: CoordinatorState, records: Sequence[tuple[Offset, Record]]
+    ) -> CoordinatorState:
+        """The state after each of them in turn."""
+        return replay_all(state, [record for _, record in records])
 
     def encode(self, record: Record) -> bytes:
         """For the log."""

@@ -29,7 +29,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import assert_never
 
-from replication.runtime.machine import Decision
+from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
 from streamlog.cluster.metadata import (
     codec,
@@ -70,7 +70,7 @@ class ProducerIdBlock:
     count: int
 
 
-class MetadataMachine:
+class MetadataMachine(StateMachine[MetadataState, Command, Record]):
     """Implements replication.runtime.machine.StateMachine."""
 
     def __init__(self, bootstrap_record: BootstrapRecord) -> None:

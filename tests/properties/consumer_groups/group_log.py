@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consumer_groups.commands import Command
 from consumer_groups.coordinator.machine import CoordinatorMachine
+from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState, Group
 from consumer_groups.errors import invariant
 from consumer_groups.limits import RECENT_REBALANCES_MAX
@@ -43,9 +44,7 @@ class GroupLog:
     def restart(self) -> None:
         """From the last snapshot and the log after it; must come to the same state."""
         start, data = self._snapshot
-        state = self.machine.restore(data)
-        for offset in range(start, len(self.log)):
-            state = self.machine.replay(state, self.machine.decode(self.log[offset]), offset)
+        state = replay_all(self.machine.restore(data), map(self.machine.decode, self.log[start:]))
         live, self.state = self.state, state
         assert state == live, "a restart comes to another state"
         assert self.machine.snapshot(state) == self.machine.snapshot(live)

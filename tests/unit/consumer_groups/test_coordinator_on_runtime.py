@@ -9,7 +9,6 @@ import pytest
 
 from consumer_groups.commands import AcknowledgeRevocation, Command, CommitOffsets, Join
 from consumer_groups.coordinator import queries
-from consumer_groups.coordinator.machine import CoordinatorMachine
 from consumer_groups.errors import GroupError, Reason
 from consumer_groups.responses import Acknowledged, Joined
 from consumer_groups.types import MemberId, MemberInfo, Subscription
@@ -23,6 +22,7 @@ from replication.types import (
     Replica,
     ReplicaId,
 )
+from streamlog.groups.machine import GroupMachine
 from tests.fakes.memory_group import MemoryGroup
 from tests.fakes.memory_log import MemoryCodec
 from tests.unit.consumer_groups.group_bench import NAME, A, B, catalog, orders, owned, positions
@@ -42,7 +42,7 @@ class StillClock:
 
 async def started() -> tuple[MemoryGroup, StateMachineRuntime[Any, Any, Any]]:
     group = MemoryGroup(CREATION, NodeId(1))
-    machine: Any = CoordinatorMachine()
+    machine: Any = GroupMachine()
     runtime: StateMachineRuntime[Any, Any, Any] = StateMachineRuntime(
         group, machine, MemoryCodec(), StillClock()
     )

@@ -25,7 +25,7 @@ from replication.errors import (
 )
 from replication.runtime import applied
 from replication.runtime.limits import RuntimeLimits
-from replication.runtime.machine import Decision
+from replication.runtime.machine import Decision, StateMachine
 from replication.runtime.runtime import StateMachineRuntime
 from replication.types import (
     DirectoryId,
@@ -53,7 +53,7 @@ class RefusedByMachine(Exception):
     """The machine's own error."""
 
 
-class Counter:
+class Counter(StateMachine[Counts, str, str]):
     """Implements StateMachine[Counts, str, str]."""
 
     def initial(self) -> Counts:

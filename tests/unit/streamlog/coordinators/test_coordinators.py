@@ -18,7 +18,7 @@ from replication.errors import StateMachineFailed
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Clock
-from replication.runtime.machine import Decision
+from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
 from streamlog.broker.coordinators import CoordinatorRouting
 from streamlog.broker.partitions import Partitions
@@ -35,7 +35,7 @@ Counts = Mapping[str, int]
 Added = tuple[str, int]
 
 
-class CounterMachine:
+class CounterMachine(StateMachine[Counts, Added, Added]):
     """Adds numbers to named counters; below zero is refused."""
 
     def initial(self) -> Counts:

@@ -9,6 +9,7 @@ transport's flow control then holds the sender back.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
@@ -35,6 +36,9 @@ _OFFERS_MAX = 200
 _OFFER_PAUSE_S = 0.005
 """Entries that the disk has no room for are offered again for a second, then dropped: their
 leader asks again."""
+
+_APPENDS_PER_TURN = 128
+"""After so many the loop does other work first: thousands may wait, and heartbeats must not."""
 
 _Request = TypeVar("_Request", pb.ControlRequest, pb.AppendRequest, pb.BulkRequest)
 
@@ -141,6 +145,7 @@ class InboundStreams:
         session = _Session(replies)
         self._supersede(self._appends.get(node_id))
         self._appends[node_id] = (session, replies)
+        taken = itertools.count(1)
 
         async def take(data: bytes) -> None:
             for append in wire.parse(pb.AppendRequest(), data).appends:
@@ -149,6 +154,8 @@ class InboundStreams:
                     if self._handler.append_received(node_id, group_id, message, frames):
                         break
                     await asyncio.sleep(_OFFER_PAUSE_S)
+                if next(taken) % _APPENDS_PER_TURN == 0:
+                    await asyncio.sleep(0)
             await self._handler.append_room()
 
         try:

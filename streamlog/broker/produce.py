@@ -34,6 +34,8 @@ from streamlog.storage.validation import BatchValidator
 from streamlog.v1 import log_service_pb2
 
 ENTRIES_PER_REQUEST_MAX = 1_000
+ENTRIES_PER_TURN = 64
+"""After so many of a request the loop does other work first, and followers begin with them."""
 ENTRY_OVERHEAD_BYTES = 512
 """What an unanswered request costs besides its payload; bounds floods of tiny batches."""
 
@@ -114,7 +116,7 @@ class _ProduceStream:
                     f"1 to {ENTRIES_PER_REQUEST_MAX} are allowed",
                 )
             received_ms = self._service.clock.monotonic_ms()
-            for entry in request.entries:
+            for count, entry in enumerate(request.entries, start=1):
                 size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
                 await self._budget.take(size)
                 try:
@@ -123,6 +125,8 @@ class _ProduceStream:
                     self._budget.give(size)
                     raise
                 self._accept(entry, size, received_ms)
+                if count % ENTRIES_PER_TURN == 0:
+                    await asyncio.sleep(0)
 
     def _accept(
         self, entry: log_service_pb2.ProduceEntry, size_bytes: int, received_ms: float

@@ -127,6 +127,8 @@ class NodeStore:
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._unwritten: dict[GroupId, int] = {}
         self._unwritten_bytes = 0
+        self._next_sweep_bytes = 0
+        """Unwritten logs are not gone through again before so many bytes were appended in all."""
         self._appended_bytes = 0
         self._direct_bytes = 0
         self._journal_bytes_seen = 0
@@ -319,8 +321,10 @@ class NodeStore:
         self._unwritten_bytes += pending_bytes - self._unwritten.pop(group_id, 0)
         if pending_bytes:
             self._unwritten[group_id] = pending_bytes
-        if self._unwritten_bytes > self.settings.unwritten_bytes_max:
-            excess = self._unwritten_bytes - self.settings.unwritten_bytes_max // 2
+        limit = self.settings.unwritten_bytes_max
+        if self._unwritten_bytes > limit and self._appended_bytes >= self._next_sweep_bytes:
+            self._next_sweep_bytes = self._appended_bytes + limit // 8
+            excess = self._unwritten_bytes - limit // 2
             for oldest, size in list(self._unwritten.items()):
                 if excess <= 0:
                     break

@@ -312,8 +312,10 @@ def build_broker(
     damage: DamageReports,
     problems: NodeProblems,
     counters: BrokerCounters,
+    appended_bytes: Callable[[], int],
 ) -> Broker:
-    """Compose the broker of a node; it tells `damage` and `problems`, and counts what it does in `counters`."""
+    """Compose the broker of a node; it tells `damage` and `problems`, and counts what it does in `counters`.
+    `appended_bytes`: to all logs of the node so far."""
     config = settings.now
     partitions = Partitions(config.node_id, cluster.view, group_host)
     metadata = MetadataService(settings, cluster.view, group_host)
@@ -327,7 +329,9 @@ def build_broker(
         config.connection_inflight_bytes,
         counters,
     )
-    fetch = FetchService(partitions, ByteBudget(config.fetch_buffer_bytes), counters)
+    fetch = FetchService(
+        partitions, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes
+    )
 
     def rebudget(now: NodeConfig) -> None:
         produce.node_budget.set_limit(now.node_inflight_bytes)

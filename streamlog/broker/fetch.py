@@ -10,6 +10,7 @@ Invariants:
   larger than what is left can not block a stream for ever.
 - What must come from disk is read beside the stream, a few partitions at a time and within a
   budget of the node, so that one partition's history does not hold up what others have in memory.
+- A stream that is behind gives way to appends (`fetch_pace`).
 - A partition whose leader moved, or whose offset is out of range, gets one error and leaves the
   stream; the others go on.
 - A session holds no timer and runs no code while its partitions are idle, apart from the one that
@@ -20,6 +21,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replication.errors import ReplicationError
@@ -29,6 +31,7 @@ from streamlog.broker.budget import ByteBudget
 from streamlog.broker.counters import BrokerCounters
 from streamlog.broker.duplex import run_duplex
 from streamlog.broker.error_mapping import parse, to_proto
+from streamlog.broker.fetch_pace import FetchPace
 from streamlog.broker.partition import Partition, Run
 from streamlog.broker.partitions import Partitions
 from streamlog.model.errors import Reason, StreamlogError
@@ -70,10 +73,15 @@ class FetchService:
     """Serves Fetch streams."""
 
     def __init__(
-        self, partitions: Partitions, disk_budget: ByteBudget, counters: BrokerCounters
+        self,
+        partitions: Partitions,
+        disk_budget: ByteBudget,
+        counters: BrokerCounters,
+        appended_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         self.partitions = partitions
         self.counters = counters
+        self.appended_bytes = appended_bytes
         self.disk_budget = disk_budget
         """Bytes that reads from disk may bring at a time, over all streams of the node."""
 
@@ -88,6 +96,7 @@ class _FetchSession:
         self._disk_budget = service.disk_budget
         self._counters = service.counters
         self._stream = stream
+        self._pace = FetchPace(service.appended_bytes)
         self._reads: dict[asyncio.Task[None], None] = {}
         self._waiting_to_read: dict[_Cursor, None] = {}
         self._cursors: dict[PartitionKey, _Cursor] = {}
@@ -216,7 +225,8 @@ class _FetchSession:
                 raise self._partitions.not_leading(partition)
             if not partition.has_more(cursor.offset):
                 return  # A later commit wakes it.
-            limit = min(cursor.max_bytes, max(self._credit, 1))
+            paced = self._pace.limit(cursor.max_bytes)
+            limit = min(paced, max(self._credit, 1))
             frames, cursor.from_disk = cursor.from_disk, None
             if frames is None:
                 frames = partition.read_nowait(cursor.offset, limit)
@@ -226,9 +236,11 @@ class _FetchSession:
         except (StreamlogError, ReplicationError) as error:
             self._refuse(cursor, error)
             return
-        if not frames or self._waits_for_more(cursor, len(frames)):
+        if not frames:
             return
         run = Run.of(frames)
+        if self._waits_for_more(cursor, run):
+            return
         response = log_service_pb2.FetchResponse(
             topic_id=cursor.key[0],
             partition=cursor.key[1],
@@ -249,6 +261,7 @@ class _FetchSession:
         await self._stream.send(message)
         if self._cursors.get(cursor.key) is cursor and run.next_offset < partition.readable_end:
             self._queue(cursor)
+            await self._pace.sent(len(message))
 
     def _read_from_disk(self, cursor: _Cursor, limit: int) -> None:
         """Read beside the stream; the cursor is queued again when the bytes are there."""
@@ -291,10 +304,11 @@ class _FetchSession:
         self._drop(cursor)
         self._fail(cursor.key, cursor.epoch, self._partitions.explain(cursor.partition, error))
 
-    def _waits_for_more(self, cursor: _Cursor, size: int) -> bool:
+    def _waits_for_more(self, cursor: _Cursor, run: Run) -> bool:
         """Whether to wait for `min_bytes`; starts the clock that ends the wait."""
         enough = min(self._min_bytes, cursor.max_bytes)
-        if size >= enough or cursor.overdue or self._max_wait_ms == 0:
+        is_cut_short = run.next_offset < cursor.partition.readable_end
+        if len(run.frames) >= enough or is_cut_short or cursor.overdue or self._max_wait_ms == 0:
             if cursor.timer is not None:
                 cursor.timer.cancel()
                 cursor.timer = None

@@ -179,6 +179,7 @@ class Member:
             resources.damage,
             problems,
             counters,
+            lambda: store.appended_bytes,
         )
         gateway = Gateway(settings, replace(ports, clock=clock), broker.services(), view)
         return cls(clock, store, groups, cluster, consumer_groups, broker, gateway)

@@ -129,7 +129,7 @@ class NodeStore:
         self._unwritten_bytes = 0
         self._next_sweep_bytes = 0
         """Unwritten logs are not gone through again before so many bytes were appended in all."""
-        self._appended_bytes = 0
+        self.appended_bytes = 0
         self._direct_bytes = 0
         self._journal_bytes_seen = 0
         self._failure: StorageFailed | None = None
@@ -240,9 +240,9 @@ class NodeStore:
         """What was written so far."""
         journal = self.journal.counters
         return StoreCounters(
-            appended_bytes=self._appended_bytes,
+            appended_bytes=self.appended_bytes,
             journal_bytes=journal.bytes_written,
-            segment_bytes=self._appended_bytes - self._unwritten_bytes,
+            segment_bytes=self.appended_bytes - self._unwritten_bytes,
             direct_bytes=self._direct_bytes,
             checkpoint_bytes=self._checkpointer.bytes_written,
             flushes=journal.flushes,
@@ -304,7 +304,7 @@ class NodeStore:
 
     def appended(self, size_bytes: int) -> None:
         """Count bytes that were appended."""
-        self._appended_bytes += size_bytes
+        self.appended_bytes += size_bytes
         self.space.appended(size_bytes)
 
     def changed(self, group_id: GroupId) -> None:
@@ -322,8 +322,8 @@ class NodeStore:
         if pending_bytes:
             self._unwritten[group_id] = pending_bytes
         limit = self.settings.unwritten_bytes_max
-        if self._unwritten_bytes > limit and self._appended_bytes >= self._next_sweep_bytes:
-            self._next_sweep_bytes = self._appended_bytes + limit // 8
+        if self._unwritten_bytes > limit and self.appended_bytes >= self._next_sweep_bytes:
+            self._next_sweep_bytes = self.appended_bytes + limit // 8
             excess = self._unwritten_bytes - limit // 2
             for oldest, size in list(self._unwritten.items()):
                 if excess <= 0:

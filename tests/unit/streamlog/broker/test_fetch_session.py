@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, cast
@@ -111,9 +113,13 @@ def wanted(number: int, offset: int = FIRST, **rest: Any) -> FetchPartition:
 
 
 @asynccontextmanager
-async def session(leader: Leader, budget: ByteBudget | None = None) -> AsyncIterator[Client]:
+async def session(
+    leader: Leader, budget: ByteBudget | None = None, appended_bytes=lambda: 0
+) -> AsyncIterator[Client]:
     client = Client()
-    service = FetchService(cast("Partitions", leader), budget or ByteBudget(BIG), BrokerCounters())
+    service = FetchService(
+        cast("Partitions", leader), budget or ByteBudget(BIG), BrokerCounters(), appended_bytes
+    )
     serving = asyncio.ensure_future(service.serve(client))
     try:
         yield client
@@ -211,6 +217,20 @@ async def test_partitions_that_need_the_disk_no_more_pass_their_turn_on() -> Non
             disk.let_go()
         served = {(await client.next()).partition for _ in range(count)}
         assert served == set(range(count))
+
+
+@pytest.mark.parametrize(("appended", "batches"), [(0, 10), (1, 1), (200_000, 5)])
+async def test_a_reader_of_history_gives_way_to_appends(appended, batches, monkeypatch) -> None:
+    """Its responses are small then, but larger than what is appended between two of them; and
+    `min_bytes` does not make it wait for what is there."""
+    monkeypatch.setattr("streamlog.broker.fetch_pace.QUIET_AFTER_S", 3_600)
+    leader = Leader(1)
+    for _ in range(30):
+        leader.append(0, os.urandom(100_000))
+    async with session(leader, appended_bytes=itertools.count(0, appended).__next__) as client:
+        client.ask(wanted(0), min_bytes=900_000, max_wait_ms=60_000)
+        await client.next()
+        assert len((await client.next()).batches) == batches
 
 
 async def test_reads_from_disk_share_the_budget_of_the_node() -> None:

@@ -48,7 +48,7 @@ async def consume(bootstrap: str, topic: str, records: int) -> Figures:
         begin = time.perf_counter()
         consumer.assign([(topic, number) for number in numbers], start="earliest")
         while got < records:
-            polled = await consumer.getmany(timeout_ms=SILENCE_MS, max_records=50_000)
+            polled = await consumer.getmany(timeout_ms=SILENCE_MS)
             if not polled:
                 break
             for batch in polled.values():

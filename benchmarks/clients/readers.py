@@ -13,6 +13,7 @@ from benchmarks.events import json_events
 from benchmarks.processes import cpu_seconds
 from benchmarks.summary import percentiles_ms
 from streamlog.client import Consumer, Producer, TopicPartition
+from streamlog.model.batch import CONTROL
 
 SEEKS = 40
 ONE_BATCH_BYTES = 65_536
@@ -53,7 +54,8 @@ async def count(bootstrap: str, topic: str) -> Figures:
         end = (await consumer.end_offsets([partition]))[partition]
         consumer.assign([partition], start="earliest")
         async for stored in consumer.stored_batches():
-            records += stored.batch.record_count
+            if not stored.batch.format_and_flags & CONTROL:
+                records += stored.batch.record_count
             if stored.end_offset >= end:
                 break
     return {"records": records}

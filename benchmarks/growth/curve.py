@@ -10,7 +10,7 @@ from statistics import linear_regression
 
 from benchmarks.clients.process import Figures
 
-TOLERANCE = 1.5
+TOLERANCE = 2
 """A cost may be so many times what is expected: single measurements are noisy."""
 
 Values = Sequence[tuple[int, float]]

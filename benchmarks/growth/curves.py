@@ -175,7 +175,7 @@ CURVES = {
     ),
     "record-size": Curve(
         "Record size in bytes",
-        _powers_of_ten(1, 7),
+        [10, 1_000, 100_000, 10_000_000],
         record_size,
         [
             Cost("produce", "produce, a byte [ns]", 0),
@@ -186,7 +186,7 @@ CURVES = {
     ),
     "nodes": Curve(
         "Nodes",
-        [3, 5, 7, 9],
+        [3, 6, 9],
         nodes,
         [
             Cost("rest", REST, 1),

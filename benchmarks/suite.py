@@ -115,7 +115,6 @@ SUITE = {
     "keyed": Workload(
         workloads.keyed,
         Line("keyed, 1,000 partitions [records/s]", "records_per_s", at_least=60_000),
-        Line("keyed; confluent-kafka-python [records/s]", "records_per_s", KAFKA),
     ),
     # The last one: the cluster has a node less afterwards.
     "failover": Workload(

@@ -171,7 +171,7 @@ async def group(system: System, amounts: Amounts, members: int, variant: Variant
     }
 
 
-async def keyed(system: System, amounts: Amounts) -> Figures:
+async def keyed(system: Platform, amounts: Amounts) -> Figures:
     """Events in bulk, spread over 1,000 partitions by their keys."""
     async with system.topic("keyed", 1_000) as topic:
         sent = await system.client("produce_keyed", topic, records=amounts.keyed)

@@ -10,40 +10,11 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 
 from benchmarks.clients.one_at_a_time import shares
 from benchmarks.clients.process import Figures, main
-from benchmarks.events import chunks, json_events, keyed_events
+from benchmarks.events import json_events
 from benchmarks.processes import cpu_seconds
 from benchmarks.summary import percentiles_ms
 
 SILENCE_S = 20.0
-
-
-def produce_keyed(bootstrap: str, topic: str, records: int) -> Figures:
-    """As fast as the client takes them. Kafka's Java tool sends no keys."""
-    pairs = keyed_events()
-    producer = Producer(
-        {
-            "bootstrap.servers": bootstrap,
-            "acks": "all",
-            "compression.type": "zstd",
-            # librdkafka sends a request for each batch: at its default of 5 ms they are tiny.
-            "linger.ms": 500,
-            "queue.buffering.max.messages": 0,
-            "queue.buffering.max.kbytes": 65_536,
-        }
-    )
-    producer.produce(topic, pairs[0][1])
-    producer.flush()
-    begin = time.perf_counter()
-    for chunk in chunks(pairs, records):
-        for key, value in chunk:
-            while True:
-                try:
-                    producer.produce(topic, value, key)
-                    break
-                except BufferError:
-                    producer.poll(0.01)
-    producer.flush()
-    return {"records": records + 1, "records_per_s": records / (time.perf_counter() - begin)}
 
 
 def consume(bootstrap: str, topic: str, records: int, *, tuned: bool = False) -> Figures:
@@ -120,4 +91,4 @@ def crowd(
 
 
 if __name__ == "__main__":
-    main(produce_keyed, consume, single, crowd)
+    main(consume, single, crowd)

@@ -51,6 +51,10 @@ async def replay(bootstrap: str, topic: str, begin_s: float, phase_s: float) -> 
     got = 0
     async with Client(bootstrap) as client:
         await client.admin().describe_topic(topic)
+        if time.monotonic() > begin_s:
+            raise RuntimeError(
+                "a reader was still starting in the first phase; the machine is busy"
+            )
         await asyncio.sleep(begin_s + phase_s - time.monotonic())
         while time.monotonic() < begin_s + 2 * phase_s:
             pass

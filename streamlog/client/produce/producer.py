@@ -55,6 +55,7 @@ from streamlog.client.produce.record_encoder import (
     RECORDS_MAX,
     Headers,
     header_pairs,
+    reusable,
 )
 from streamlog.client.produce.record_forms import RecordParts, Sendable, name_record, parts_of
 from streamlog.client.produce.sender import Losses, Sender, SendPolicy
@@ -298,7 +299,7 @@ class Producer:
                 value,
                 key,
                 timestamp_ms=timestamp_ms,
-                headers=headers,
+                headers=reusable(headers),
                 partition=partition,
                 on_delivery=partial(_deliver, future),
             )
@@ -418,6 +419,7 @@ class Producer:
 
     async def _send_one(self, writer: TopicWriter | UnloadedTopic, record: Sendable) -> None:
         value, key, timestamp_ms, headers = self._parts(record)
+        headers = reusable(headers)
         send = partial(writer.send_nowait, value, key, timestamp_ms=timestamp_ms, headers=headers)
         await self._when_room(send)
 

@@ -10,7 +10,7 @@ out; a property test compares it with the generated classes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Final
 
@@ -84,6 +84,11 @@ def header_pairs(headers: Headers) -> list[tuple[str, bytes | None]]:
     if isinstance(headers, str | BYTES_LIKE) or not isinstance(headers, Iterable):
         raise TypeError(f"headers are of type {type(headers).__name__}; {_HEADERS_WANTED}")
     return list(headers)
+
+
+def reusable(headers: Headers | None) -> Headers | None:
+    """For a record that may be encoded again, after a wait for room: an iterator would be empty."""
+    return list(headers) if headers is not None and isinstance(headers, Iterator) else headers
 
 
 def headers_fields(headers: Headers) -> bytes:

@@ -234,3 +234,15 @@ async def test_a_topic_whose_limit_was_changed() -> None:
             await producer.flush()
             largest_bytes = max(map(len, cluster.stored)) + PREFIX_BYTES
             assert limit_bytes - 1_020 < largest_bytes <= limit_bytes
+
+
+async def test_headers_of_an_iterator_outlast_the_wait_for_room() -> None:
+    """The record is encoded again after the wait; an iterator gives its pairs once."""
+    cluster = FakeCluster("one:1")
+    value, pairs = bytes(20_000), [("name", b"content")]
+    async with Producer(
+        "one:1", buffer_bytes=32_768, compression="none", environment=cluster.environment()
+    ) as producer:
+        await producer.send_many(TOPIC, [(None, value, None, iter(pairs)) for _ in range(2)])
+        await producer.send(TOPIC, value, headers=iter(pairs))
+    assert [b"content" in payload for payload in cluster.stored] == [True] * 3

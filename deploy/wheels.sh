@@ -26,7 +26,7 @@ for version in $(grep -oP 'Python :: \K3\.\d+' pyproject.toml); do
     built=$scratch/$version-$machine
     "$uv" run --quiet --no-project --isolated --python "$python" --with hatchling \
       env CC="$compiler" _PYTHON_HOST_PLATFORM="linux-$machine" STREAMLOG_NO_EXTENSIONS= \
-      python -m hatchling build --target wheel --directory "$built" >/dev/null
+      python -c 'import sys, hatchling.build as b; b.build_wheel(sys.argv[1])' "$built"
     # Where it did not compile, the build has said why.
     compgen -G "$built/*_$machine.whl" >/dev/null || continue
     # auditwheel gives it the manylinux tags that the symbols it uses allow.

@@ -126,7 +126,7 @@ sim: install  ## Simulate: SEEDS=300 START=0, or BUDGET_MIN=80, or one SEED=17 t
 crash-states: install  ## What power cuts leave of a disk, thousands of states: STATES=8000 SEED=1.
 	$(BIN)/python -m jepsen_like.crash_states $(if $(STATES),--states $(STATES)) $(if $(SEED),--seed $(SEED))
 
-bench: install  ## Beside Kafka on this machine; QUICK=1 for three minutes.
+bench: install  ## Beside Kafka and NATS on this machine; QUICK=1 for five minutes.
 	$(BIN)/python -m benchmarks $(if $(QUICK),--quick)
 
 cluster: install  ## Three nodes on loopback until Ctrl-C.

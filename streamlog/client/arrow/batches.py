@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from array import array
 from collections.abc import Sequence
 from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
 import pyarrow as pa
 import zstandard
 
-from streamlog.client.consume.columns import BinaryColumn, decode_columns
+from streamlog.client.consume.columns import BinaryColumn, Columns, decode_columns
 from streamlog.client.consume.decoding import decode_records
 from streamlog.client.scan import BatchSlice
 from streamlog.model.record_set import new_decompressor
@@ -21,6 +22,8 @@ SMALL_BATCH_RECORDS: Final = 32
 _TIMESTAMP: Final = pa.timestamp("ms", "UTC")
 _HEADER: Final = pa.struct({"name": pa.string(), "value": pa.binary()})
 _HEADERS: Final = pa.list_(_HEADER)
+_NO_HEADERS: Final = pa.nulls(0, _HEADER)
+_SHAPE: Final = pa.list_(pa.null())
 SCHEMA: Final = pa.schema(
     {
         "topic": pa.string(),
@@ -37,21 +40,13 @@ _RECORD: Final = pa.struct(SCHEMA)
 
 
 def record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
-    """The wanted records of all, in order. Raises DataCorrupt."""
+    """The wanted records of one or more, in order. Raises DataCorrupt."""
     decompressor = new_decompressor()
-    parts = [pa.nulls(0, _RECORD)]
-    for small, run in groupby(slices, lambda each: each.batch.record_count < SMALL_BATCH_RECORDS):
-        if small:
-            records = [
-                record
-                for topic, batch, start, end in run
-                for record in decode_records(batch, topic, start, decompressor)
-                if record.offset < end
-            ]
-            parts.append(pa.array(records, _RECORD))
-        else:
-            parts += [_records(each, decompressor) for each in run]
-    return pa.RecordBatch.from_struct_array(pa.concat_arrays(parts))
+    parts = [
+        (_from_columns if is_large else _from_records)(list(run), decompressor)
+        for is_large, run in groupby(slices, _is_large_and_whole)
+    ]
+    return pa.RecordBatch.from_struct_array(pa.concat_arrays(parts) if parts[1:] else parts[0])
 
 
 def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
@@ -59,26 +54,88 @@ def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
     return pa.Table.from_batches(batches)
 
 
-def _records(wanted: BatchSlice, decompressor: zstandard.ZstdDecompressor) -> pa.StructArray:
-    columns = decode_columns(wanted.batch, wanted.topic, decompressor)
-    length = columns.length
-    header_fields = [
-        _binary(pa.string(), columns.header_names),
-        _binary(pa.binary(), columns.header_values),
+def _is_large_and_whole(wanted: BatchSlice) -> bool:
+    _, batch, start, end = wanted
+    is_whole = start <= batch.base_offset < end - batch.last_offset_delta
+    return is_whole and batch.record_count >= SMALL_BATCH_RECORDS
+
+
+def _from_records(
+    slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
+) -> pa.StructArray:
+    records = [
+        record
+        for topic, batch, start, end in slices
+        for record in decode_records(batch, topic, start, decompressor)
+        if record.offset < end
     ]
-    headers = _array(_HEADER, columns.header_names.length, None, children=header_fields)
+    return pa.array(records, _RECORD)
+
+
+def _from_columns(
+    slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
+) -> pa.StructArray:
+    values = _BinaryBuilder(sum(each.batch.uncompressed_bytes for each in slices))
+    topics, partitions, offsets, timestamps, keys, headers = [], [], [], [], [], []
+    for topic, batch, _, _ in slices:
+        columns = decode_columns(batch, topic, decompressor)
+        topics.append((topic, columns.length))
+        partitions.append(array("i", [batch.partition]) * columns.length)
+        offsets.append(columns.offsets)
+        timestamps.append(columns.timestamps_ms)
+        keys.append(_binary(pa.binary(), columns.keys))
+        values.append(columns.values)
+        headers.append(_headers(columns))
+    length = sum(count for _, count in topics)
+    names = [
+        pa.repeat(pa.scalar(topic, pa.string()), sum(count for _, count in run))
+        for topic, run in groupby(topics, itemgetter(0))
+    ]
     fields = [
-        pa.repeat(pa.scalar(wanted.topic, pa.string()), length),
-        pa.repeat(pa.scalar(wanted.batch.partition, pa.int32()), length),
-        _array(pa.int64(), length, None, columns.offsets),
-        _array(_TIMESTAMP, length, None, columns.timestamps_ms),
-        _binary(pa.binary(), columns.keys),
-        _binary(pa.binary(), columns.values),
-        _array(_HEADERS, length, None, columns.header_offsets, children=[headers]),
+        pa.concat_arrays(names),
+        _array(pa.int32(), length, None, b"".join(partitions)),
+        _array(pa.int64(), length, None, b"".join(offsets)),
+        _array(_TIMESTAMP, length, None, b"".join(timestamps)),
+        pa.concat_arrays(keys),
+        values.finish(),
+        pa.concat_arrays(headers),
     ]
-    offsets = memoryview(columns.offsets).cast("q")
-    first, end = bisect_left(offsets, wanted.start), bisect_left(offsets, wanted.end)
-    return _array(_RECORD, length, None, children=fields).slice(first, end - first)
+    return _array(_RECORD, length, None, children=fields)
+
+
+class _BinaryBuilder:
+    """Concatenates columns, copying each one's bytes at once. Kept until all are there, they would
+    be memory that malloc returns to the kernel each time: the page faults cost as much as zstd."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._data = pa.allocate_buffer(bytes_max, resizable=True)
+        self._size_bytes = 0
+        self._shapes: list[pa.ListArray] = []
+        """A list of nulls has the validity and offsets of a binary column, and no data."""
+
+    def append(self, column: BinaryColumn) -> None:
+        start, self._size_bytes = self._size_bytes, self._size_bytes + len(column.data)
+        memoryview(self._data).cast("B")[start : self._size_bytes] = column.data
+        nulls = _array(pa.null(), len(column.data), None)
+        self._shapes.append(
+            _array(_SHAPE, column.length, column.validity, column.offsets, children=[nulls])
+        )
+
+    def finish(self) -> pa.BinaryArray:
+        shape = pa.concat_arrays(self._shapes)
+        self._data.resize(self._size_bytes, shrink_to_fit=self._size_bytes < self._data.size // 2)
+        return pa.Array.from_buffers(pa.binary(), len(shape), [*shape.buffers()[:2], self._data])
+
+
+def _headers(columns: Columns) -> pa.ListArray:
+    items = _NO_HEADERS
+    if columns.header_names.length:
+        fields = (
+            _binary(pa.string(), columns.header_names),
+            _binary(pa.binary(), columns.header_values),
+        )
+        items = _array(_HEADER, columns.header_names.length, None, children=fields)
+    return _array(_HEADERS, columns.length, None, columns.header_offsets, children=[items])
 
 
 def _binary(kind: pa.DataType, column: BinaryColumn) -> pa.Array:

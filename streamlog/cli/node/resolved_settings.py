@@ -36,7 +36,15 @@ from streamlog.model.settings.setting import current_key, field_of, parse_settin
 
 OTHER_VARIABLES: Final = frozenset(
     ENVIRONMENT_PREFIX + name
-    for name in ("BOOTSTRAP", "PROFILE", "CONFIG", "DATA_DIR", "LOG_FORMAT", "LOG_LEVEL")
+    for name in (
+        "BOOTSTRAP",
+        "PROFILE",
+        "CONFIG",
+        "DATA_DIR",
+        "LOG_FORMAT",
+        "LOG_LEVEL",
+        "NO_EXTENSIONS",
+    )
 )
 """Variables of the command line that are no settings of a node."""
 

@@ -402,6 +402,8 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         once all are buffered, not acknowledged."""
         if isinstance(records, str | BYTES_LIKE) or not isinstance(records, Iterable):
             return self._worker.run(self._aio.send_many(topic, records))
+        if type(records) in (list, tuple) and records:  # Nothing of the caller's runs meanwhile.
+            return self._worker.run(self._aio.send_many(topic, records))
         count = 0
         iterator = iter(records)
         while chunk := list(islice(iterator, CHUNK_RECORDS)):

@@ -1,0 +1,219 @@
+"""Topics as a data source of Apache Spark, for batch and streaming queries.
+
+    spark.dataSource.register(StreamlogDataSource)
+    spark.read.format("streamlog").option("bootstrap", "127.0.0.1:9092").load("orders")
+
+The driver plans splits, and each task reads one from its partition's leader. Offsets are kept in
+Spark's checkpoint only; `micro_batches` has their rules.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict
+from datetime import datetime
+from functools import cached_property
+from typing import Any, Final
+
+from streamlog.client import micro_batches
+from streamlog.client.arguments import OFFSET_MAX
+from streamlog.client.errors import OffsetOutOfRange, TopicUnknown, rejected
+from streamlog.client.extras import require_extra
+from streamlog.client.reading import Place, Range
+from streamlog.client.splits import Split, divided
+from streamlog.client.sync import Client
+from streamlog.model.errors import Reason
+
+require_extra("spark", "pyspark", "pyarrow")
+
+import pyarrow as pa
+from pyspark.sql.datasource import (
+    DataSource,
+    DataSourceReader,
+    DataSourceStreamReader,
+    InputPartition,
+)
+from pyspark.sql.pandas.types import from_arrow_schema, to_arrow_schema
+from pyspark.sql.streaming.datasource import (
+    ReadAllAvailable,
+    ReadLimit,
+    ReadMaxRows,
+    SupportsTriggerAvailableNow,
+)
+from pyspark.sql.types import StructType
+
+from streamlog.client.arrow.batches import SCHEMA
+
+RECORDS_PER_TASK: Final = 5_000_000
+LOSSES_SHOWN_MAX: Final = 5
+_OPTIONS: Final = (
+    "bootstrap",
+    "topics",
+    "pattern",
+    "start",
+    "maxRecordsPerPartition",
+    "failOnDataLoss",
+)
+_WAY_OUT: Final = "the option failOnDataLoss=false goes on with what is left"
+
+Offset = dict[str, Any]
+"""A stream's position as Spark stores it. Checkpoints have this form: later versions must read it."""
+
+
+class StreamlogDataSource(DataSource):
+    """The format "streamlog", with the columns of `Reading.to_arrow`.
+
+    Options:
+        bootstrap: "host:port,host:port" of some nodes.
+        topics: Names, separated by commas; or give them to `load`.
+        pattern: Besides, the topics whose whole names match this regular expression.
+        start, end: "earliest", "latest", an offset, or an ISO 8601 time with its zone. A stream has
+            no end, and uses `start` only while it has no checkpoint.
+        maxOffsetsPerTrigger: Most records in a micro-batch, over all partitions.
+        maxRecordsPerPartition: Most records that one task reads.
+        failOnDataLoss: false: records that were deleted before they were read are skipped.
+    """
+
+    @classmethod
+    def name(cls) -> str:
+        return "streamlog"
+
+    def schema(self) -> StructType:
+        return from_arrow_schema(SCHEMA)
+
+    def reader(self, schema: StructType) -> DataSourceReader:
+        return _BatchReader(self.options, schema, "end")
+
+    def streamReader(self, schema: StructType) -> DataSourceStreamReader:
+        return _StreamReader(self.options, schema, "maxOffsetsPerTrigger")
+
+
+class _Reader:
+    """The options, and the tasks' side. Raises ValueError."""
+
+    def __init__(self, options: Mapping[str, str], schema: StructType, own_option: str) -> None:
+        allowed = (*_OPTIONS, own_option)
+        if unknown := {*map(str.lower, options)} - {*map(str.lower, allowed), "path"}:
+            raise ValueError(
+                f"there is no option {min(unknown)!r}; allowed are {', '.join(allowed)}"
+            )
+        if "bootstrap" not in options:
+            raise ValueError("the option bootstrap is missing; give host:port of some nodes")
+        if schema.names != SCHEMA.names:
+            raise ValueError("the columns are fixed; give your schema to from_json, for the value")
+        fails = options.get("failOnDataLoss", "true").lower()
+        if fails not in ("true", "false"):
+            raise ValueError(f"failOnDataLoss is {fails!r}; allowed are true and false")
+        self._fails_on_loss = fails == "true"
+        self._bootstrap = options["bootstrap"]
+        self._schema = to_arrow_schema(schema, timezone="UTC")
+        names = f"{options.get('topics', '')},{options.get('path', '')}"
+        self._range = Range(
+            tuple(names.replace(",", " ").split()),
+            options.get("pattern", ""),
+            start=_place("start", options.get("start", "earliest")),
+            end=_place("end", options.get("end", "latest")),
+        )
+        self._task_records = _count(options, "maxRecordsPerPartition") or RECORDS_PER_TASK
+        self._trigger_records = _count(options, "maxOffsetsPerTrigger")
+
+    def _splits(self, client: Client, start: Place) -> list[Split]:
+        wanted = self._range
+        return client.read(
+            wanted.topics, pattern=wanted.pattern, start=start, end=wanted.end
+        ).splits()
+
+    def _tasks(self, splits: list[Split]) -> list[InputPartition]:
+        return [
+            InputPartition(part)
+            for split in splits
+            if split.start < split.end
+            for part in divided(split, self._task_records)
+        ]
+
+    def read(self, partition: InputPartition | None) -> Iterator[pa.RecordBatch]:
+        if partition is None:  # Spark makes one task when none was planned
+            return
+        with Client(self._bootstrap, client_id="spark") as client:
+            below_start = "error" if self._fails_on_loss else "earliest"
+            reading = client.read_splits(partition.value, below_start=below_start)
+            try:
+                for batch in reading.iter_arrow(threads=1):
+                    yield batch.cast(self._schema)
+            except (OffsetOutOfRange, TopicUnknown) as error:
+                if self._fails_on_loss:
+                    error.add_note(_WAY_OUT)
+                    raise
+                warnings.warn(f"records are skipped: {error}", RuntimeWarning, stacklevel=1)
+
+
+class _BatchReader(_Reader, DataSourceReader):
+    def partitions(self) -> list[InputPartition]:
+        with Client(self._bootstrap, client_id="spark") as client:
+            return self._tasks(self._splits(client, self._range.start))
+
+
+class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow):
+    _available: list[Split] | None = None
+    """What there was at the start of a query that stops there."""
+
+    @cached_property
+    def _client(self) -> Client:
+        """Of the driver, which asks many times a second."""
+        return Client(self._bootstrap, client_id="spark")
+
+    def initialOffset(self) -> Offset:
+        return {}
+
+    def getDefaultReadLimit(self) -> ReadLimit:
+        return ReadMaxRows(self._trigger_records) if self._trigger_records else ReadAllAvailable()
+
+    def prepareForTriggerAvailableNow(self) -> None:
+        self._available = self._splits(self._client, "earliest")
+
+    def latestOffset(self, start: Offset, limit: ReadLimit) -> Offset:
+        position, logs = _position(start), self._available
+        if not start:
+            logs = self._splits(self._client, self._range.start)
+            if self._available is not None:
+                self._available = logs
+        elif logs is None:
+            logs = self._splits(self._client, "earliest")
+        if lost := "; ".join(micro_batches.losses(position, logs)[:LOSSES_SHOWN_MAX]):
+            if self._fails_on_loss:
+                raise rejected(Reason.OFFSET_OUT_OF_RANGE, f"{lost}; {_WAY_OUT}")
+            warnings.warn(f"records are skipped: {lost}", RuntimeWarning, stacklevel=1)
+        most = limit.max_rows if isinstance(limit, ReadMaxRows) else OFFSET_MAX
+        return {"splits": list(map(asdict, micro_batches.advance(position, logs, most)))}
+
+    def partitions(self, start: Offset, end: Offset) -> list[InputPartition]:
+        return self._tasks(micro_batches.between(_position(start), _position(end)))
+
+    def stop(self) -> None:
+        self._client.close()
+
+
+def _position(offset: Offset) -> list[Split]:
+    return [Split(**split) for split in offset.get("splits", ())]
+
+
+def _count(options: Mapping[str, str], name: str) -> int | None:
+    text = options.get(name)
+    if text is None:
+        return None
+    if not text.isdecimal() or not int(text):
+        raise ValueError(f"{name} is {text!r}; give a whole number, 1 or more")
+    return int(text)
+
+
+def _place(name: str, text: str) -> Place:
+    if text in ("earliest", "latest", "now"):
+        return "earliest" if text == "earliest" else "now"
+    try:
+        return int(text) if text.isdecimal() else datetime.fromisoformat(text)
+    except ValueError:
+        raise ValueError(
+            f"{name} is {text!r}; allowed are earliest, latest, an offset and a time like"
+            " 2026-01-31T12:00Z"
+        ) from None

@@ -32,6 +32,8 @@ COMMANDS: Final = {
     "topic": "topics.commands:TOPIC",
     "produce": "records.produce",
     "consume": "records.consume",
+    "export": "analytics.commands:EXPORT",
+    "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",
     "offsets": "topics.commands:OFFSETS",
     "partition": "operators.commands:PARTITION",

@@ -87,7 +87,14 @@ def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
     texts = []
     for name in columns or rows[0]:
         heading, form = _form_of(name)
-        cells = [heading.replace("_", " "), *(_text(row[name], form) for row in rows)]
+        texts.append([heading.replace("_", " "), *(_text(row[name], form) for row in rows)])
+    return aligned(texts)
+
+
+def aligned(columns: Iterable[Sequence[str]]) -> str:
+    """Columns of texts side by side."""
+    texts = []
+    for cells in columns:
         width = max(map(len, cells))
         texts.append([cell.ljust(width) for cell in cells])
     return "\n".join("  ".join(line).rstrip() for line in zip(*texts, strict=True))

@@ -88,7 +88,7 @@ class RangeConsumption(Consumption):
         Raises CommandFailed (no such partition, no such offset), ClientError.
         """
         bounds = await bounds_of(self._admin, await pairs_of(self._admin, self._choices))
-        _refuse_outside(wanted.start, bounds)
+        refuse_outside(wanted.start, bounds)
         starts = await self._offsets(wanted.start, bounds)
         if wanted.until is not None:
             self._reading = BoundedReading(
@@ -132,7 +132,7 @@ class RangeConsumption(Consumption):
             self._consumer.assign(pairs, start="earliest")
 
 
-def _refuse_outside(place: Place, bounds: Bounds) -> None:
+def refuse_outside(place: Place, bounds: Bounds) -> None:
     """Of several partitions an offset may lie outside of some, but not of all. Raises
     CommandFailed."""
     if place.kind != "offset" or not bounds:

@@ -1,0 +1,1 @@
+"""`export` and `query`. Only `commands` may be imported without the extras."""

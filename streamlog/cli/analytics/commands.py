@@ -1,0 +1,185 @@
+"""`streamlog export` and `streamlog query`: their options."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from streamlog.cli.command import Command
+from streamlog.cli.completion import complete_topics
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import ID_MAX, number_option
+from streamlog.cli.output import Output, OutputOption, counted, say, size_text
+from streamlog.cli.places import TopicChoice
+from streamlog.cli.records.positions import PLACES
+from streamlog.cli.remote import run
+from streamlog.cli.target import Target
+
+
+class FileFormat(StrEnum):
+    """Of an export."""
+
+    PARQUET = "parquet"
+    CSV = "csv"
+    JSONL = "jsonl"
+
+
+class ResultFormat(StrEnum):
+    """Of a query."""
+
+    TABLE = "table"
+    CSV = "csv"
+    JSON = "json"
+
+
+_SUFFIXES: Final = {f".{each}": each for each in FileFormat} | {".ndjson": FileFormat.JSONL}
+
+From = Annotated[
+    str,
+    typer.Option(
+        "--from",
+        metavar="PLACE",
+        help=f"Where to begin: {PLACES}. A colon and another place behind it say where to stop:"
+        " 100:200, -2h:-1h; else at what is the end now.",
+    ),
+]
+Values = Annotated[
+    str,
+    typer.Option(
+        "--values",
+        metavar="FORM",
+        help="bytes: the column 'value'. json: a column for each field, with types that a first pass"
+        " finds. json:id=int64,city=string: only these fields, in one pass."
+        " protobuf:FILE:MESSAGE: the fields of a message, in a file that 'protoc --include_imports"
+        " -o FILE' wrote.",
+    ),
+]
+KeepInvalid = Annotated[
+    bool,
+    typer.Option(
+        "--keep-invalid",
+        help="Put a value that does not fit into the column 'invalid_value', instead of stopping.",
+    ),
+]
+
+
+def export(
+    topics: Annotated[
+        list[str],
+        typer.Argument(metavar="TOPIC...", help="Topics to read.", autocompletion=complete_topics),
+    ],
+    to: Annotated[Path, typer.Option("--to", metavar="FILE", help="The file to write.")],
+    file_format: Annotated[
+        FileFormat | None, typer.Option("--format", help="Default: as the file's name ends.")
+    ] = None,
+    start: From = "start",
+    partitions: Annotated[
+        list[int] | None,
+        number_option(
+            "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
+        ),
+    ] = None,
+    value_form: Values = "bytes",
+    keep_invalid: KeepInvalid = False,
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="Replace the file if it exists.")
+    ] = False,
+    start_over: Annotated[
+        bool, typer.Option("--start-over", help="Discard an unfinished export to this file.")
+    ] = False,
+    output: OutputOption = Output.TABLE,
+    *,
+    target: Target,
+) -> None:
+    """Write topics to a file: Parquet, CSV or JSON lines.
+
+    The file appears when it is complete. Until then the work is in FILE.streamlog-partial, and
+    whatever stops it, the same command resumes it: the file has each record once.
+    """
+    file_format = file_format or _SUFFIXES.get(to.suffix.lower())
+    if file_format is None:
+        raise CommandFailed(
+            f"--to {to} ends with none of {', '.join(_SUFFIXES)}; name the --format", EXIT_USAGE
+        )
+    _require("arrow", "pyarrow")
+    from streamlog.cli.analytics.export import export_topics
+    from streamlog.cli.analytics.partial_export import partial_export
+    from streamlog.cli.analytics.source import Source
+
+    source = Source(target, start, value_form, keep_invalid)
+    numbers = tuple(sorted(set(partitions or ()))) or None
+    choices = [TopicChoice(name, numbers) for name in sorted(set(topics))]
+    request = " ".join(
+        [
+            *(choice.topic for choice in choices),
+            *(f"-p {number}" for number in numbers or ()),
+            f"--format {file_format} --from {start} --values {value_form}",
+            *(["--keep-invalid"] if keep_invalid else []),
+        ]
+    )
+    with partial_export(to, request, overwrite=overwrite, start_over=start_over) as partial:
+        records = run(export_topics(source, choices, file_format, partial), target)
+    size_bytes = to.stat().st_size
+    say(
+        f"exported {counted(records, 'record')} to {to} ({size_text(size_bytes)})",
+        {"file": str(to), "records": records, "size_bytes": size_bytes},
+        output,
+    )
+
+
+def query(
+    sql: Annotated[str, typer.Argument(metavar="SQL", help="In the dialect of DuckDB.")],
+    start: From = "start",
+    value_form: Values = "json",
+    keep_invalid: KeepInvalid = False,
+    output: Annotated[
+        ResultFormat,
+        typer.Option("--output", "-o", help="A table, CSV, or JSON with an object a line."),
+    ] = ResultFormat.TABLE,
+    *,
+    target: Target,
+) -> None:
+    """Run SQL over topics.
+
+    Each topic is a table with the columns topic, partition, "offset", timestamp, key and headers,
+    and the fields of its values; 'describe TOPIC' lists them. Names with a hyphen or a dot need
+    double quotes.
+
+    Records are streamed through DuckDB on this machine. WHERE does not shorten the reading; --from
+    does.
+    """
+    _require("query", "pyarrow", "duckdb")
+    from streamlog.cli.analytics.query import run_query
+    from streamlog.cli.analytics.source import Source
+
+    run(run_query(Source(target, start, value_form, keep_invalid), sql, output), target)
+
+
+def _require(extra: str, *packages: str) -> None:
+    from streamlog.client.extras import require_extra
+
+    try:
+        require_extra(extra, *packages)
+    except ModuleNotFoundError as error:
+        raise CommandFailed(str(error)) from None
+
+
+EXPORT: Final = Command(
+    "export",
+    export,
+    "streamlog export orders --to orders.parquet",
+    "streamlog export orders --to today.csv --from -1d --values json",
+    "streamlog export orders payments --to january.jsonl --from 2026-01-01:2026-02-01",
+    "streamlog export orders --to orders.parquet --values protobuf:shop.binpb:shop.Order",
+)
+QUERY: Final = Command(
+    "query",
+    query,
+    "streamlog query 'describe orders'",
+    "streamlog query 'select city, sum(cents) from orders group by city' --from -1h",
+    "streamlog query 'select * from orders join payments using (id)' -o csv",
+    "streamlog query 'select decode(value) from \"app-logs\" limit 5' --values bytes",
+)

@@ -1,0 +1,122 @@
+"""An export from its plan to the complete file; `partial_export` has what survives a crash."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+import pyarrow.parquet
+import typer
+
+from streamlog.cli.analytics.file_formats import encode, row_groups
+from streamlog.cli.analytics.partial_export import Checkpoint, PartialExport
+from streamlog.cli.analytics.source import Source
+from streamlog.cli.analytics.threads import in_thread
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.output import counted
+from streamlog.cli.places import TopicChoice
+from streamlog.cli.progress import Progress, StatusLine
+from streamlog.client.arrow.values import Layout, Values
+
+CHECKPOINT_EVERY_S: Final = 1.0
+
+
+async def export_topics(
+    source: Source, choices: Sequence[TopicChoice], file_format: str, partial: PartialExport
+) -> int:
+    """Returns the number of records in the file. Raises CommandFailed, ClientError, OSError."""
+    state = partial.checkpoint
+    if state is None or not state.result:
+        partial.check_destination()
+        async with source.connect() as client:
+            if state is None:
+                splits = await source.splits(client, choices)
+                values = await source.values_of(client, splits)
+                state = Checkpoint(partial.request, splits, _fields(values))
+            else:
+                values = _resumed_values(source, state)
+                typer.echo(f"note: resuming after {counted(state.records, 'record')}", err=True)
+            reading = client.read_splits(state.splits)
+            async with aclosing(
+                reading.iter_arrow(values, keep_invalid=source.keep_invalid)
+            ) as batches:
+                await _append(batches, file_format, partial, state)
+        state.result = partial.data.name
+        if file_format == "parquet":
+            await _convert(partial, Layout(values, source.keep_invalid).schema, state.records)
+            state.result = partial.converted.name
+        partial.save(state)
+    partial.publish(state.result)
+    return state.records
+
+
+def _fields(values: Values) -> str:
+    schema = values if isinstance(values, pa.Schema) else Layout(values, False).schema
+    return bytes(schema.serialize()).hex()
+
+
+def _resumed_values(source: Source, state: Checkpoint) -> Values:
+    """The rest has the columns of the beginning."""
+    if source.values == "json":
+        return pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
+    if _fields(source.values) != state.fields:
+        raise CommandFailed("--values has other fields than when the export began")
+    return source.values
+
+
+async def _append(
+    batches: AsyncIterator[pa.RecordBatch],
+    file_format: str,
+    partial: PartialExport,
+    state: Checkpoint,
+) -> None:
+    """Append what is left, and keep `state` in step with it."""
+    left = {(split.topic, split.partition): split for split in state.splits}
+
+    def write(batch: pa.RecordBatch) -> None:
+        state.size_bytes += data.write(encode(batch, file_format, is_first=not state.size_bytes))
+        data.flush()
+        state.records += len(batch)
+        partitions = pa.table(batch).group_by(["topic", "partition"], use_threads=False)
+        for last in partitions.aggregate([("offset", "max")]).to_pylist():
+            pair = last["topic"], last["partition"]
+            left[pair] = replace(left[pair], start=last["offset_max"] + 1)
+
+    def save() -> None:
+        state.splits = list(left.values())
+        partial.save(state)
+
+    due_s = 0.0
+    with partial.open_data() as data:
+        async with Progress(sum(split.end - split.start for split in state.splits)) as progress:
+            async for batch in batches:
+                await in_thread(functools.partial(write, batch))
+                progress.records += len(batch)
+                progress.size_bytes += batch.nbytes
+                if progress.seconds >= due_s:
+                    await in_thread(save)
+                    due_s = progress.seconds + CHECKPOINT_EVERY_S
+    left.clear()
+    await in_thread(save)
+
+
+async def _convert(partial: PartialExport, schema: pa.Schema, records: int) -> None:
+    groups, written = row_groups(partial.data), 0
+    try:
+        with (
+            StatusLine() as status,
+            # By its name, pyarrow would take "12:00.parquet" for a URI.
+            partial.converted.open("wb") as file,
+            pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,
+        ):
+            while (group := await in_thread(lambda: next(groups, None))) is not None:
+                await in_thread(functools.partial(writer.write_table, group))
+                written += len(group)
+                status.show(f"writing Parquet: {written:,} of {records:,} records")
+    except BaseException:
+        partial.converted.unlink(missing_ok=True)  # it may be what fills the disk
+        raise

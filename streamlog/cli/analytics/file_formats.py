@@ -1,0 +1,122 @@
+"""Record batches as bytes that can be appended to a file.
+
+A Parquet file can not be appended to, and is unreadable without its end. So its batches are kept as
+compressed Arrow streams, one after the other, and converted when all are there.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Final
+
+import pyarrow as pa
+import pyarrow.csv
+
+from streamlog.cli.records.printer import text_of
+from streamlog.client.arrow.batches import SCHEMA
+from streamlog.client.arrow.values import column_names
+
+ROW_GROUP_BYTES: Final = 64 * 1024 * 1024
+"""In memory."""
+_TEXT_NAMES: Final = ("timestamp_ms", "key_encoding", "invalid_value_encoding")
+"""Columns that only text has, beside unfolded fields."""
+
+
+def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
+    """What to append for a batch."""
+    sink = pa.BufferOutputStream()
+    if file_format == "parquet":
+        options = pa.ipc.IpcWriteOptions(compression="zstd")
+        with pa.ipc.new_stream(sink, batch.schema, options=options) as writer:
+            writer.write_batch(batch)
+    elif file_format == "csv":
+        table = pa.table({name: _flat(name, column) for name, column in _text_columns(batch)})
+        pyarrow.csv.write_csv(table, sink, pyarrow.csv.WriteOptions(include_header=is_first))
+    else:
+        sink.write("".join(_json_lines(batch)).encode())
+    return bytes(sink.getvalue())
+
+
+def row_groups(streams: Path) -> Iterator[pa.Table]:
+    """What `encode` made for Parquet, in bounded parts."""
+    with pa.OSFile(str(streams)) as file:
+        while file.tell() < file.size():
+            parts, size_bytes = [], 0
+            while file.tell() < file.size() and size_bytes < ROW_GROUP_BYTES:
+                parts.append(pa.ipc.open_stream(file).read_all())
+                size_bytes += parts[-1].nbytes
+            yield pa.concat_tables(parts)
+
+
+def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
+    """Keys and values as `consume -o json` has them: text, or base64 and a column that says so."""
+    stored = ("key", "value" if batch.schema == SCHEMA else "invalid_value")
+    for name, column in zip(
+        column_names(batch.schema.names, _TEXT_NAMES), batch.columns, strict=True
+    ):
+        if name not in stored:
+            yield name, column
+            continue
+        try:
+            texts, encodings = column.cast(pa.string()), pa.nulls(len(column), pa.string())
+        except pa.ArrowInvalid:
+            kind = pa.struct({name: pa.string(), f"{name}_encoding": pa.string()})
+            texts, encodings = pa.array(
+                [text_of(name, v) for v in column.to_pylist()], kind
+            ).flatten()
+        yield name, texts
+        yield f"{name}_encoding", encodings
+
+
+def _json_lines(batch: pa.RecordBatch) -> Iterator[str]:
+    columns = {}
+    for name, column in _text_columns(batch):
+        if name == "timestamp":
+            name, column = "timestamp_ms", column.cast(pa.int64())
+        columns[name] = _plain(name, column)
+    for row in zip(*columns.values(), strict=True):
+        yield _json(dict(zip(columns, row, strict=True))) + "\n"
+
+
+def _flat(name: str, column: pa.Array) -> pa.Array:
+    """CSV has neither nested values nor bytes."""
+    if pa.types.is_nested(column.type):
+        return pa.array(
+            [v if v is None else _json(v) if v else "[]" for v in _plain(name, column)], pa.string()
+        )
+    return pa.array(_plain(name, column), pa.string()) if column.type == pa.binary() else column
+
+
+def _plain(name: str, column: pa.Array) -> list[object]:
+    """Values that JSON has."""
+    values: list[Any] = column.to_pylist()
+    if name == "headers":
+        return [each and [h | text_of("value", h["value"]) for h in each] for each in values]
+    if column.type == pa.string() or pa.types.is_integer(column.type):
+        return values
+    return list(map(_json_value, values))
+
+
+def _json_value(value: object) -> object:
+    """Bytes, times, NaN and infinities as strings, as in protobuf's JSON."""
+    match value:
+        case dict():
+            return {name: _json_value(each) for name, each in value.items()}
+        case list() | tuple():
+            return list(map(_json_value, value))
+        case bytes():
+            return base64.b64encode(value).decode()
+        case datetime():
+            return value.isoformat()
+        case float() if not math.isfinite(value):
+            return _json(value)
+        case _:
+            return value
+
+
+_json: Final = json.JSONEncoder(ensure_ascii=False).encode

@@ -1,0 +1,175 @@
+"""The folder of an unfinished export, FILE.streamlog-partial, locked by the command that writes it.
+
+| file | content |
+|---|---|
+| `data` | the records so far, only appended to |
+| `checkpoint.json` | how much of `data` counts, and which offsets are left; replaced whole |
+| `converted` | the result, where that is not `data` itself |
+
+Invariant: `data` is fsynced before a checkpoint counts it, and is cut back to the checkpoint before
+it is appended to again. So each record is in it once, wherever the command stopped.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.client import Split
+
+VERSION: Final = 1
+_START_OVER: Final = "--start-over discards it"
+
+
+@dataclass(slots=True)
+class Checkpoint:
+    """How far an export is."""
+
+    request: str
+    """The arguments that decide what is in the file."""
+    splits: list[Split]
+    """Left to read."""
+    fields: str
+    """The Arrow schema of unfolded values, in hex."""
+    records: int = 0
+    size_bytes: int = 0
+    result: str = ""
+    """Name of the complete file, which only has to be moved."""
+    version: int = VERSION
+
+
+class PartialExport:
+    """The files; get it from `partial_export`."""
+
+    def __init__(self, destination: Path, request: str, overwrite: bool) -> None:
+        self._destination, self.request, self._overwrite = destination, request, overwrite
+        self.folder = Path(f"{destination}.streamlog-partial")
+        self.data, self.converted = self.folder / "data", self.folder / "converted"
+        self._saved, self._new = self.folder / "checkpoint.json", self.folder / "checkpoint.new"
+        self.checkpoint: Checkpoint | None = None
+        """None while there is nothing to resume."""
+
+    def load(self) -> None:
+        """Read the checkpoint, if there is one. Raises CommandFailed."""
+        if not self._saved.exists():
+            return
+        try:
+            content = json.loads(self._saved.read_bytes())
+            found = Checkpoint(**content | {"splits": [Split(**s) for s in content["splits"]]})
+            is_whole = bool(found.result) or self.data.stat().st_size >= found.size_bytes
+        except (ValueError, TypeError, KeyError, FileNotFoundError):
+            is_whole = False
+        if not is_whole or found.version != VERSION:
+            raise CommandFailed(f"{self.folder} is damaged, or of a newer version; {_START_OVER}")
+        if found.request != self.request:
+            raise CommandFailed(
+                f"{self.folder} is an unfinished export of '{found.request}'; these arguments resume"
+                f" it, {_START_OVER}",
+                EXIT_USAGE,
+            )
+        self.checkpoint = found
+
+    def open_data(self) -> BinaryIO:
+        """To append to, from the checkpoint on."""
+        self.data.touch()
+        os.truncate(self.data, self.checkpoint.size_bytes if self.checkpoint else 0)
+        return self.data.open("ab")
+
+    def save(self, checkpoint: Checkpoint) -> None:
+        """Make it durable, after what it counts, which must have been flushed."""
+        _fsync(self.folder / checkpoint.result if checkpoint.result else self.data)
+        self._new.write_text(json.dumps(asdict(checkpoint)))
+        _fsync(self._new)
+        self._new.replace(self._saved)
+        self.checkpoint = checkpoint
+        _fsync(self.folder)
+
+    def check_destination(self) -> None:
+        """Raises CommandFailed unless the result may be put there."""
+        path = self._destination
+        if path.is_symlink() or (path.exists() and not path.is_file()):
+            raise CommandFailed(
+                f"--to {path} is a folder, a link or a device; name a file", EXIT_USAGE
+            )
+        if path.exists() and not self._overwrite:
+            raise CommandFailed(f"{path} exists; --overwrite replaces it", EXIT_USAGE)
+
+    def publish(self, result: str) -> None:
+        """Move the result to its place, unless a run before did. Raises CommandFailed."""
+        if (self.folder / result).exists():
+            self.check_destination()
+            (self.folder / result).replace(self._destination)
+        _fsync(self._destination.parent)
+        self.discard()
+
+    def discard(self) -> None:
+        """Delete its own files, the checkpoint first."""
+        for path in (self._saved, self._new, self.data, self.converted):
+            path.unlink(missing_ok=True)
+        self.checkpoint = None
+
+
+@contextmanager
+def partial_export(
+    destination: Path, request: str, *, overwrite: bool, start_over: bool
+) -> Iterator[PartialExport]:
+    """A new export, or the unfinished one; the folder stays only if there is something to resume.
+
+    Raises CommandFailed.
+    """
+    partial = PartialExport(destination, request, overwrite)
+    if start_over or not partial.folder.exists():
+        partial.check_destination()
+    try:
+        with _locked(partial.folder):
+            if start_over:
+                partial.discard()
+            partial.load()
+            try:
+                yield partial
+            finally:
+                if partial.checkpoint is None:
+                    partial.discard()
+                    with suppress(OSError):  # somebody has put a file into it
+                        partial.folder.rmdir()
+    except OSError as error:
+        raise CommandFailed(
+            f"{destination} can not be written: {error.strerror or error}"
+        ) from error
+    finally:
+        if partial.checkpoint is not None:
+            typer.echo(
+                f"note: {partial.folder} keeps what is done; the same command resumes it, {_START_OVER}",
+                err=True,
+            )
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    folder.mkdir(exist_ok=True)
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise CommandFailed(f"another export is writing {folder}; wait for it") from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _fsync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,176 @@
+"""SQL over topics: DuckDB runs in threads, and pulls record batches from the event loop.
+
+A topic becomes a table when DuckDB says that it lacks one of that name, so nothing here parses SQL.
+
+Invariant: every scan of a table is a reading of its own over the same splits. So both sides of a
+self-join see the same records, whatever is written meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import tempfile
+from collections.abc import AsyncGenerator, Callable, Iterator
+from functools import partial
+from typing import Final
+
+import duckdb
+import pyarrow as pa
+
+from streamlog.cli.analytics.results import print_rows, text_rows
+from streamlog.cli.analytics.source import Source
+from streamlog.cli.analytics.threads import in_thread
+from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
+from streamlog.cli.places import TopicChoice
+from streamlog.client import Client
+from streamlog.client.arrow.values import Layout
+
+_MISSING_TABLE: Final = re.compile(r'Table with name "?(.+?)"? does not exist')
+_SILENT: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
+"""They prepare a query; their "Success" does not belong into its output."""
+_SETTINGS: Final = {
+    "autoinstall_known_extensions": False,
+    "autoload_known_extensions": False,
+    "python_enable_replacements": False,  # or variables of this module would pass for tables
+}
+
+Batches = AsyncGenerator[pa.RecordBatch, None]
+
+
+async def run_query(source: Source, sql: str, output: str) -> None:
+    """Print the result of each statement. Raises CommandFailed, ClientError."""
+    async with source.connect() as client:
+        with (
+            tempfile.TemporaryDirectory(prefix="streamlog-query-") as spill,
+            duckdb.connect(config={**_SETTINGS, "temp_directory": spill}) as database,
+        ):
+            database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
+            await _Query(source, client, database, sql).run(output)
+
+
+class _Table:
+    """Arrow's PyCapsule interface: DuckDB asks for a new stream for each scan."""
+
+    def __init__(self, schema: pa.Schema, scan: Callable[[], Iterator[pa.RecordBatch]]) -> None:
+        self._schema, self._scan = schema, scan
+
+    def __arrow_c_schema__(self) -> object:
+        return self._schema.__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        reader = pa.RecordBatchReader.from_batches(self._schema, self._scan())
+        return reader.__arrow_c_stream__(requested_schema)
+
+
+class _Query:
+    def __init__(
+        self, source: Source, client: Client, database: duckdb.DuckDBPyConnection, sql: str
+    ) -> None:
+        self._source, self._client, self._database, self._sql = source, client, database, sql
+        self._loop = asyncio.get_running_loop()
+        self._tables: set[str] = set()
+        self._scans: dict[Batches, asyncio.Future[pa.RecordBatch | None]] = {}
+        """With the last request for a batch of each."""
+        self._failure: Exception | None = None
+        """Of a scan; DuckDB hands on only its text."""
+
+    async def run(self, output: str) -> None:
+        try:
+            for statement in self._statements():
+                result = await self._bind(statement)
+                if result is not None and statement.type not in _SILENT:
+                    await self._print(result, output)
+        except duckdb.Error as error:
+            raise self._failure or _told(error) from None
+        finally:
+            # Closing waits for DuckDB's threads, which may wait for this loop.
+            self._interrupt()
+            await in_thread(self._database.close)
+            await asyncio.gather(*self._scans.values(), return_exceptions=True)
+            for batches in list(self._scans):
+                await batches.aclose()
+
+    def _statements(self) -> list[duckdb.Statement]:
+        statements = self._database.extract_statements(self._sql)
+        if not statements:
+            raise CommandFailed("the SQL is empty; try 'select * from TOPIC limit 5'", EXIT_USAGE)
+        if any(each.type == duckdb.StatementType.LOAD for each in statements):
+            raise CommandFailed(
+                "extensions of DuckDB are neither installed nor loaded here; 'streamlog export' makes"
+                " a file for a DuckDB of your own",
+                EXIT_USAGE,
+            )
+        return statements
+
+    async def _bind(self, statement: duckdb.Statement) -> duckdb.DuckDBPyRelation | None:
+        """A statement that is no query is carried out at once."""
+        while True:
+            try:
+                return await in_thread(partial(self._database.sql, statement), self._interrupt)
+            except duckdb.CatalogException as error:
+                missing = _MISSING_TABLE.search(str(error))
+                if missing is None or missing[1] in self._tables:
+                    raise
+            await self._register(missing[1])
+
+    async def _register(self, topic: str) -> None:
+        await self._refuse_ambiguous(topic)
+        keep_invalid = self._source.keep_invalid
+        splits = await self._source.splits(self._client, [TopicChoice(topic, None)])
+        values = await self._source.values_of(self._client, splits)
+
+        def scan() -> Iterator[pa.RecordBatch]:
+            batches = self._client.read_splits(splits).iter_arrow(values, keep_invalid=keep_invalid)
+            while True:
+                batch = asyncio.run_coroutine_threadsafe(self._next(batches), self._loop).result()
+                if batch is None:
+                    return
+                yield batch
+
+        self._database.register(topic, _Table(Layout(values, keep_invalid).schema, scan))
+        self._tables.add(topic)
+
+    async def _refuse_ambiguous(self, topic: str) -> None:
+        """DuckDB would read one topic for both "orders" and "Orders"."""
+        async with self._client.admin() as admin:
+            others = {each.name for each in await admin.list_topics()} - {topic}
+        for name in re.findall(re.escape(topic), self._sql, re.IGNORECASE):
+            if name in others:
+                raise CommandFailed(
+                    f"SQL can not tell {topic} from the topic {name}; name one of them only",
+                    EXIT_USAGE,
+                )
+
+    async def _next(self, batches: Batches) -> pa.RecordBatch | None:
+        self._scans[batches] = asyncio.ensure_future(anext(batches, None))
+        try:
+            return await self._scans[batches]
+        except Exception as error:
+            self._failure = error
+            raise
+
+    def _interrupt(self) -> None:
+        self._database.interrupt()
+        for request in self._scans.values():
+            request.cancel()
+
+    async def _print(self, result: duckdb.DuckDBPyRelation, output: str) -> None:
+        batches = text_rows(result, output)
+        is_first = True
+        try:
+            while (rows := await in_thread(lambda: next(batches, []), self._interrupt)) or is_first:
+                print_rows(result.columns, rows, output, is_first=is_first)
+                is_first = False
+        finally:
+            await in_thread(batches.close, self._interrupt)
+
+
+def _told(error: duckdb.Error) -> CommandFailed:
+    """In one line, without DuckDB's copy of the statement."""
+    message = " ".join(str(error).partition("\nLINE ")[0].split())
+    if isinstance(error, duckdb.ParserException):
+        message += '; "offset", and names with a hyphen or a dot, need double quotes'
+    return CommandFailed(
+        message, EXIT_USAGE if isinstance(error, duckdb.ProgrammingError) else EXIT_FAILED
+    )

@@ -1,0 +1,139 @@
+"""The Spark data source, and the examples for Polars, pandas, Dask and Spark."""
+
+from pathlib import Path
+
+import pytest
+from pyspark.errors import StreamingQueryException
+from pyspark.sql.datasource import CaseInsensitiveDict
+
+from streamlog.client.spark import StreamlogDataSource
+from tests.fakes.node_processes import until
+from tests.integration.test_examples import EVERYWHERE, compiled, pieces
+
+PAGE = Path(__file__).parents[2] / "docs" / "analytics.md"
+WAIT_S = 300
+
+# What the engines say of each other's versions, and of their own sockets.
+pytestmark = pytest.mark.filterwarnings("default")
+
+
+def send(client, topic, numbers, partitions=3):
+    with client.producer() as producer:
+        for n in numbers:
+            producer.send_nowait(topic, b"%d" % n, partition=n % partitions, headers=[("h", None)])
+
+
+def numbers(frame):
+    return sorted(int(row.value) for row in frame.collect())
+
+
+@pytest.fixture
+def stream(spark, bootstrap, topic, tmp_path):
+    """Starts a query from the test's checkpoint, into Parquet files or a function."""
+
+    def start(sink=None, *, stops=True, **options):
+        frame = spark.readStream.load(topic, "streamlog", bootstrap=bootstrap, **options)
+        writer = frame.writeStream.option("checkpointLocation", str(tmp_path / "checkpoint"))
+        if stops:
+            writer = writer.trigger(availableNow=True)
+        query = writer.foreachBatch(sink).start() if sink else writer.start(str(tmp_path / "out"))
+        assert not stops or query.awaitTermination(WAIT_S)
+        return query
+
+    yield start
+    for query in spark.streams.active:
+        query.stop()
+
+
+def test_a_batch_query_has_a_task_for_each_split(spark, bootstrap, client, topic):
+    def load(**options):
+        return spark.read.load(format="streamlog", bootstrap=bootstrap, topics=topic, **options)
+
+    send(client, topic, range(300))
+    frame = load(maxRecordsPerPartition=70)
+    assert frame.rdd.getNumPartitions() == 6
+    order = [("partition", "ascending"), ("offset", "ascending")]
+    expected = client.read(topic).to_arrow().sort_by(order).to_pylist()
+    assert frame.toArrow().sort_by(order).to_pylist() == expected
+    assert load(end="2020-01-01T00:00Z").count() == 0
+
+
+def test_each_record_once_over_restarts(spark, stream, client, topic, tmp_path):
+    """Within the limit, also right after a restart; with a partition that is added, and with a
+    micro-batch whose commit was lost."""
+    send(client, topic, range(90))
+    first = stream(maxOffsetsPerTrigger=50)
+    for commit in (tmp_path / "checkpoint" / "commits").glob("*1*"):
+        commit.unlink()
+    client.admin().add_partitions(topic, 4)
+    send(client, topic, range(90, 170), partitions=4)
+    second = stream(maxOffsetsPerTrigger=50, stops=False)
+    second.processAllAvailable()
+    send(client, topic, [170])
+    until(lambda: 170 in numbers(spark.read.parquet(str(tmp_path / "out"))), "it follows")
+    assert numbers(spark.read.parquet(str(tmp_path / "out"))) == list(range(171))
+    assert 0 < max(p.numInputRows for q in (first, second) for p in q.recentProgress) <= 50
+
+
+def test_a_failed_micro_batch_is_run_again_as_it_was(stream, client, topic):
+    """The first one, too, although "latest" is another offset by then."""
+    seen = []
+
+    def fails_once(frame, batch_id):
+        seen.append((batch_id, numbers(frame)))
+        if seen.count(seen[-1]) == 1:
+            raise LookupError
+
+    for first in (0, 3):
+        send(client, topic, range(first, first + 3))
+        with pytest.raises(StreamingQueryException, match="LookupError"):
+            stream(fails_once, start="latest")
+    stream(fails_once, start="latest")
+    assert seen == [(0, []), (0, []), (1, [3, 4, 5]), (1, [3, 4, 5])]
+
+
+@pytest.mark.parametrize("planned", [False, True])
+def test_deleted_records_stop_a_stream(stream, client, topic, planned):
+    """Whether they go before their micro-batch is planned, or before it is read."""
+    seen = []
+
+    def trim():
+        client.admin().trim({(topic, 0): client.read(topic).splits()[0].end})
+
+    def sink(frame, _):
+        trim()
+        seen.extend(numbers(frame))
+
+    if not planned:
+        stream(lambda frame, _: frame.count())
+    send(client, topic, range(6))
+    if not planned:
+        trim()
+    with pytest.raises(StreamingQueryException, match=f"(?s){topic}/0.*failOnDataLoss=false"):
+        stream(sink)
+    stream(sink, failOnDataLoss=False)
+    assert seen == [1, 2, 4, 5]
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"subscribe": "t"}, "no option 'subscribe'; allowed are bootstrap, topics"),
+        ({"end": "5"}, "no option 'end'"),
+        ({"start": "yesterday"}, "start is 'yesterday'"),
+        ({"start": "2026-01-31"}, "no time zone"),
+        ({"maxOffsetsPerTrigger": "0"}, "maxOffsetsPerTrigger is '0'"),
+        ({"failOnDataLoss": "no"}, "allowed are true and false"),
+    ],
+)
+def test_wrong_options(bootstrap, options, text):
+    source = StreamlogDataSource(CaseInsensitiveDict(options, bootstrap=bootstrap, topics="t"))
+    with pytest.raises(ValueError, match=text):
+        source.streamReader(source.schema())
+
+
+def test_the_page(spark, bootstrap):
+    """All of its Python; what it claims, it asserts."""
+    names = {"__name__": "__main__", "spark": spark}
+    for line, piece in pieces(PAGE):
+        exec(compiled(piece.replace(EVERYWHERE, bootstrap), PAGE, line), names)

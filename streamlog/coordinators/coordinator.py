@@ -72,6 +72,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
             codec,
             clock,
             limits=RuntimeLimits(
+                parked_batches=1,  # Group commit: what comes meanwhile shares the next entry.
                 snapshot_bytes=settings.now.snapshot_bytes,
                 snapshot_records=settings.now.snapshot_records,
             ),

@@ -40,7 +40,8 @@ def store_settings(config: NodeConfig) -> StoreSettings:
     usual = StoreSettings()
     return StoreSettings(
         journal=journal,
-        direct_bytes=config.journal_direct_bytes,
+        # A producer closes a batch before it reaches its size, which by default is this one.
+        direct_bytes=config.journal_direct_bytes * 15 // 16,
         checkpoint_interval_ms=config.checkpoint_interval_ms,
         checkpoint_bytes=min(usual.checkpoint_bytes, journal_bytes // 4),
         disk_reserve_bytes=config.disk_reserve_bytes,

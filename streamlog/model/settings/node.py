@@ -138,7 +138,8 @@ class NodeConfig:
     )
     journal_direct_bytes: int = setting(
         IntegerSetting(256 * KIB, 4 * KIB, 32 * MIB),
-        "An append of at least this size goes straight to its segment file and the journal gets a"
+        "An append of at least this size, or within a sixteenth of it,"
+        " goes straight to its segment file and the journal gets a"
         " reference.",
     )
     checkpoint_interval_ms: int = setting(

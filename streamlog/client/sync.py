@@ -46,7 +46,7 @@ from streamlog.client.operate import admin as aio_admin
 from streamlog.client.produce import handover
 from streamlog.client.produce import producer as aio_producer
 from streamlog.client.produce.partition_queue import Delivery
-from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
+from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, reusable
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
 
@@ -390,7 +390,7 @@ class Producer(_Blocking, aio=aio_producer.Producer):
             topic,
             value,
             key=key,
-            headers=headers,
+            headers=reusable(headers),
             timestamp_ms=timestamp_ms,
             partition=partition,
             on_delivery=on_delivery,

@@ -34,8 +34,9 @@ def install(
     for name, script in interpreters.items():
         (commands / name).write_text(f"#!{shutil.which('bash')}\n{script}\n")
         (commands / name).chmod(0o755)
-    for name in ("Makefile", "pyproject.toml"):
-        shutil.copy(ROOT / name, folder)
+    for name in ("Makefile", "pyproject.toml", "hatch_build.py", "streamlog/client/_codec.c"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, folder / name)
     return subprocess.run(
         ["make", "install", *arguments],
         cwd=folder,

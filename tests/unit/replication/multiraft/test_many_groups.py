@@ -69,7 +69,7 @@ def test_idle_groups_run_no_code() -> None:
 
 def test_a_killed_nodes_groups_are_led_anew_within_two_seconds() -> None:
     """600 groups: all leaders of the killed node are replaced in 2 s, by both survivors, and the
-    leaders that lived keep their terms."""
+    leaders that lived keep their terms. Then no group runs code for the dead node."""
     cluster = Cluster(3, seed=5)
     cluster.boot_all()
     _create_many(cluster, 600)
@@ -91,6 +91,8 @@ def test_a_killed_nodes_groups_are_led_anew_within_two_seconds() -> None:
             assert group.term == kept.get(group.group_id, group.term)
     led = _led(cluster)
     assert min(led.values()) >= 200, led
+    cluster.sleep(1.0)
+    assert [len(cluster.nodes[n].host._node.retry_rounds) for n in (2, 3)] == [0, 0]
     cluster.close()
 
 

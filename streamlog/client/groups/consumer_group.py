@@ -54,6 +54,7 @@ class ConsumerGroup:
         random = metadata.environment.random
         self._clock = clock = metadata.environment.session_clock
         self._tasks = tasks = Tasks(self._on_defect)
+        self._is_started = False
         self._is_broken = False
         self._parting: asyncio.Timeout | None = None
         self._member = member = Member(
@@ -95,8 +96,11 @@ class ConsumerGroup:
         placement.on_placed, placement.on_removed = self._placed, progress.drop
 
     def start(self) -> None:
-        """Join, if there is something to subscribe to."""
-        if self._options.subscription:
+        """Join, if there is something to subscribe to; a second call does nothing."""
+        if self._is_started:
+            return
+        self._is_started = True
+        if self._options.subscription and not self.is_member:
             self._join()
         if self._options.auto_commit_ms is not None:
             self._tasks.start(self.committing.now_and_then(self._options.auto_commit_ms))

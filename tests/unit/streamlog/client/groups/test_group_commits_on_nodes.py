@@ -60,6 +60,16 @@ def test_what_is_in_hand_is_not_committed_by_itself(world: ConsumerWorld) -> Non
     reader.close()
 
 
+def test_a_consumer_that_is_entered_twice_joins_once(world: ConsumerWorld) -> None:
+    """Two streams of one member would each end the other, and its commits with it."""
+    reader = Reader(world, "r1")
+    reader.wait_for(*ALL)
+    reader.complete(reader.consumer.__aenter__())
+    world.run(3)
+    assert reader.diary == [("assigned", ALL)]
+    reader.close()
+
+
 def test_iterating_commits_up_to_the_record_in_hand(world: ConsumerWorld) -> None:
     """In the middle of a decoded batch, without a call that takes the next one: what came before
     the record in hand is done."""

@@ -14,8 +14,10 @@ from benchmarks.system import counted
 Costs = AsyncGenerator[tuple[str, float], None]
 
 TOPIC = "growth"
-REST_S = 10.0
-"""Includes one of a node's searches for leaders to hand back (`leader.return.ms`)."""
+REST_S = 30.0
+"""Includes each of a node's regular rounds over its replicas (`retention.check.ms`)."""
+AFTER_CREATION_S = 100.0
+"""Many new logs keep a node busy until their first checkpoint, which may begin a minute later."""
 KEYED_RECORDS = 500_000
 SMALL_RECORD_BYTES = 16
 
@@ -26,7 +28,7 @@ async def partitions(count: int) -> Costs:
         begin = time.perf_counter()
         await system.create_topic(TOPIC, count)
         yield "create", time.perf_counter() - begin
-        await asyncio.sleep(1 + count / 500)  # the new logs are checkpointed, leaders move
+        await asyncio.sleep(min(1 + count / 15, AFTER_CREATION_S))
         yield "rest", 100 * max(await system.cores_used(REST_S))
         yield "memory", system.memory_mb()
         sent = await system.client("produce_keyed", TOPIC, records=KEYED_RECORDS)
@@ -102,7 +104,7 @@ async def nodes(count: int) -> Costs:
     async with Platform.running(count) as system:
         await system.create_topic(TOPIC, 90)
         await system.settle()
-        yield "rest", 100 * max(await system.cores_used(REST_S / 2))
+        yield "rest", 100 * max(await system.cores_used(5))
         yield "memory", system.memory_mb()
         cpu = cpu_seconds(system.pids())
         bulk = await system.produce(TOPIC, 1_000_000)
@@ -136,7 +138,7 @@ CURVES = {
             Cost("keyed", "keyed produce, a record [us]", 0, {1_000: 1e6 / 60_000}),
             Cost("failover", FAILOVER, 1, {10_000: 5}),
         ],
-        point_within_s=240,
+        point_within_s=400,
     ),
     "records": Curve(
         "Records in one partition",

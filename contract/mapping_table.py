@@ -27,6 +27,7 @@ from streamlog.cluster.metadata import records as metadata
 from streamlog.cluster.metadata import stored_topics
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Node, Partition, Topic
 from streamlog.groups.findings import Finding
+from streamlog.model.access.entries import AccessDecision, AccessEntry
 from streamlog.model.cluster_version import FIRST
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 
@@ -106,6 +107,10 @@ MAPPED: Final = {
         Mapped(LogPosition, "Position"),
         Mapped(SegmentCheckpoint, "SegmentEnd"),
         Mapped(HardState),
+    ),
+    "streamlog/v1/access_service.proto": (
+        Mapped(AccessEntry, "AccessEntry"),
+        Mapped(AccessDecision),
     ),
     "streamlog/v1/group_service.proto": (
         Mapped(GroupListing, "GroupSummary"),

@@ -11,7 +11,7 @@ Rejected: one port per class. Four are few enough to simulate whole.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
 from typing import Protocol
 
@@ -187,6 +187,7 @@ class PrincipalKind(StrEnum):
     """What a caller proved to be."""
 
     ANONYMOUS = "anonymous"
+    USER = "user"
     NODE = "node"
 
 
@@ -196,9 +197,28 @@ class Principal:
 
     kind: PrincipalKind
     name: str = ""
+    """Of a user; of a node its id, if its certificate says it."""
+
+    def __str__(self) -> str:
+        return f"{self.kind.title()}:{self.name}".removesuffix(":")
 
 
 ANONYMOUS = Principal(PrincipalKind.ANONYMOUS)
+
+
+class Permit:
+    """What a call may do with the topics or groups that its handler finds one by one, each given by
+    name, a topic also by id. This one allows everything."""
+
+    def allows(self, resource: str | int) -> bool:
+        """For lists, which leave out the rest."""
+        return True
+
+    def require(self, resource: str | int) -> None:
+        """Raises the error that the caller shall get unless it may."""
+
+    def watch(self, changed: Callable[[], None]) -> None:
+        """While a stream lasts, call back when the answers may be others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +228,8 @@ class Call:
     method: str
     """ "/package.Service/Method"."""
     principal: Principal
+    """The network says who it is by the connection: a node, or the user that a client certificate
+    names. Handlers get who it is after `authorization` was verified."""
     listener: str
     """Name of the listener that it came by."""
     peer: str
@@ -216,6 +238,9 @@ class Call:
     """What the application calls itself; anybody may say anything."""
     deadline_ms: float | None = None
     """When its caller stops waiting, by the monotonic clock here; None: it did not say."""
+    authorization: str = field(default="", repr=False)
+    """The metadata of that name: "Bearer …"."""
+    permit: Permit = Permit()
 
 
 class ServerStream(Protocol):
@@ -253,6 +278,10 @@ class Service:
     streams: Mapping[str, StreamHandler]
     nodes_only: bool = False
     """Clients do not find it."""
+    admit: Callable[[Call], Awaitable[bool]] | None = None
+    """Where callers must log in: a listener for clients asks it before it reads a message of the call.
+    True: the caller is known; False: it is not, and the method is for anybody. Raises CallFailed.
+    It saves memory only: handlers refuse by themselves."""
 
 
 class ClientStream(Protocol):

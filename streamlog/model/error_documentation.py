@@ -17,6 +17,7 @@ CODE_NAMES = {
         "DEADLINE_EXCEEDED",
         "NOT_FOUND",
         "ALREADY_EXISTS",
+        "PERMISSION_DENIED",
         "RESOURCE_EXHAUSTED",
         "FAILED_PRECONDITION",
         "ABORTED",
@@ -25,6 +26,7 @@ CODE_NAMES = {
         "INTERNAL",
         "UNAVAILABLE",
         "DATA_LOSS",
+        "UNAUTHENTICATED",
     )
 }
 """Names of the canonical status codes that reasons use, by number."""

@@ -20,6 +20,7 @@ INVALID_ARGUMENT = 3
 DEADLINE_EXCEEDED = 4
 NOT_FOUND = 5
 ALREADY_EXISTS = 6
+PERMISSION_DENIED = 7
 RESOURCE_EXHAUSTED = 8
 FAILED_PRECONDITION = 9
 ABORTED = 10
@@ -28,6 +29,7 @@ UNIMPLEMENTED = 12
 INTERNAL = 13
 UNAVAILABLE = 14
 DATA_LOSS = 15
+UNAUTHENTICATED = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +90,53 @@ class Reason(Enum):
         " would have no majority of live nodes, and so no leader.",
         "Ask for `minimum` to `maximum` replicas, or start more nodes first.",
         metadata=("value", "minimum", "maximum", "nodes"),
+    )
+    # Who calls, and what it may.
+    AUTHENTICATION_REQUIRED = ReasonInfo(
+        UNAUTHENTICATED,
+        "The cluster serves only those who log in, and the call has no credentials.",
+        "Give the client a user and a password, an API key or a token: security.md.",
+    )
+    AUTHENTICATION_FAILED = ReasonInfo(
+        UNAUTHENTICATED,
+        "The user, password, API key, token or certificate is wrong, or was revoked.",
+        "Correct the credentials. Which of these it is stands in the node's log only.",
+    )
+    SESSION_EXPIRED = ReasonInfo(
+        UNAUTHENTICATED,
+        "The session token or JWT has expired, or the node has restarted since the login.",
+        "Log in again, or get a new JWT, and repeat the call. What an ended stream has not"
+        " answered may have taken effect.",
+        retriable=True,
+    )
+    AUTHENTICATION_UNAVAILABLE = ReasonInfo(
+        UNAVAILABLE,
+        "The node does not have the keys of the OpenID provider.",
+        "Try again. Operators: the node's log says why it can not fetch them.",
+        retriable=True,
+    )
+    PERMISSION_DENIED = ReasonInfo(
+        PERMISSION_DENIED,
+        "No ACL allows the operation, or one denies it. This does not say that the resource exists.",
+        "`streamlog access check` says why; `streamlog acl allow` grants it.",
+        metadata=("principal", "operation", "resource_type", "name"),
+    )
+    QUOTA_EXCEEDED = ReasonInfo(
+        RESOURCE_EXHAUSTED,
+        "The user is over a quota, and the call would have to wait for more than a second.",
+        "Repeat it after the pause that is asked for.",
+        retriable=True,
+        metadata=("quota",),
+    )
+    UNKNOWN_ACCESS_ENTRY = ReasonInfo(
+        NOT_FOUND,
+        "The cluster has no such user, API key, member of a role, ACL or quota.",
+        "The message names it; DescribeAccess lists those that there are.",
+    )
+    USER_EXISTS = ReasonInfo(
+        ALREADY_EXISTS,
+        "A user of this name exists.",
+        "Choose another name, or change that user's password.",
     )
     # Topics and partitions.
     UNKNOWN_TOPIC = ReasonInfo(

@@ -35,6 +35,7 @@ from replication.group import ReplicatedGroup
 from replication.ports import Listener, Ports
 from replication.transport.tasks import TaskOwner
 from replication.types import METADATA_GROUP, GroupId, NodeId
+from streamlog.access.ports import AccessPorts
 from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
@@ -92,7 +93,7 @@ class _Joined(Exception):
 class Node:
     """One node, from its start to its stop; it is not started twice."""
 
-    def __init__(self, config: NodeConfig, ports: Ports) -> None:
+    def __init__(self, config: NodeConfig, ports: Ports, access: AccessPorts | None = None) -> None:
         """Nothing is touched yet. Raises StreamlogError(INVALID_CONFIG)."""
         self.settings = LiveSettings(config)
         """In force; some can be changed while the node runs."""
@@ -111,6 +112,7 @@ class Node:
         self._ports = ports = replace(ports, disk=disk)
         self._replication_settings = replication_settings(config)
         self._store_settings = store_settings(config)
+        self._access_ports = access or AccessPorts()
         self._boot_id = ports.random.getrandbits(64) or 1
         self._health = Health(PUBLIC_SERVICES)
         self._member: Member | None = None
@@ -358,6 +360,6 @@ async def _metadata_known(member: Member) -> None:
         await view.changed()
 
 
-def build_node(config: NodeConfig, ports: Ports) -> Node:
+def build_node(config: NodeConfig, ports: Ports, access: AccessPorts | None = None) -> Node:
     """A node of these settings in this world; nothing runs before its `start`."""
-    return Node(config, ports)
+    return Node(config, ports, access)

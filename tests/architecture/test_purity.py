@@ -29,6 +29,7 @@ NODE_PACKAGES = (
     "consumer_groups",
     "streamlog/storage",
     "streamlog/cluster",
+    "streamlog/access",
     "streamlog/broker",
     "streamlog/groups",
     "streamlog/gateway",

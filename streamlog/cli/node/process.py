@@ -78,7 +78,8 @@ async def _serve(
         peer_port=config.peer_port,
         connections_max=connections_max // len(config.client_listeners),
     )
-    ports = Ports(clock=RealClock(), disk=disk, network=network, random=random.Random())
+    # Nonces and keys are drawn from it, too.
+    ports = Ports(clock=RealClock(), disk=disk, network=network, random=random.SystemRandom())
     node = build_node(config, ports)
     if reread is not None:
         on_reload_signal(partial(_reload, node, reread))

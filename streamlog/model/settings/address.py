@@ -14,8 +14,11 @@ from streamlog.model.settings.setting import Setting, refusal
 PORT_MAX = 65_535
 CONTROLLERS_MAX = 7
 LISTENERS_MAX: Final = 8
-PROTOCOLS: Final = ("grpc",)
-"""That clients may speak to a listener."""
+GRPC: Final = "grpc"
+GRPC_TLS: Final = "grpc-tls"
+GRPC_MTLS: Final = "grpc-mtls"
+PROTOCOLS: Final = (GRPC, GRPC_TLS, GRPC_MTLS)
+"""That clients may speak to a listener: in clear text, with TLS, with TLS and a client certificate."""
 CLIENTS: Final = "clients"
 """Name of the listener that the settings bind and advertised describe."""
 RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")

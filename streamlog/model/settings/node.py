@@ -26,6 +26,7 @@ from streamlog.model.settings.address import (
 from streamlog.model.settings.quantity import GIB, KIB, MIB
 from streamlog.model.settings.setting import (
     BooleanSetting,
+    ChoiceSetting,
     IntegerSetting,
     TextSetting,
     field_of,
@@ -89,6 +90,43 @@ class NodeConfig:
         AddressSetting("", optional=True),
         "Where the node answers /metrics, /healthz and /readyz over HTTP, unencrypted; empty:"
         " nowhere.",
+    )
+    # Logins.
+    authentication: str = setting(
+        ChoiceSetting("auto", ("auto", "off", "optional", "required")),
+        "required: clients log in, and may do what ACLs allow. off: anybody may do anything."
+        " optional, while a cluster is being closed: ACLs hold for those who log in, the others may"
+        " do anything. auto: required when bind speaks TLS or a way to log in is set up, else off.",
+    )
+    admin_password_file: str = setting(
+        TextSetting(""),
+        "File with the password of the user admin, who is created with all rights in a cluster"
+        " that never had users; otherwise it changes nothing.",
+    )
+    session_lifetime_ms: int = setting(
+        IntegerSetting(3_600_000, 1_000, 86_400_000),
+        "For how long calls can begin with the token of a login.",
+        live=True,
+    )
+    oidc_issuer: str = setting(
+        TextSetting(""), "URL of the OpenID provider whose JWTs are accepted; empty: none are."
+    )
+    oidc_audience: str = setting(TextSetting(""), "What the claim aud of a JWT must name.")
+    oidc_jwks_url: str = setting(
+        TextSetting(""), "Where the provider's keys are; empty: where its discovery document says."
+    )
+    oidc_ca_file: str = setting(
+        TextSetting(""), "CAs that the provider's certificate comes from; empty: the system's."
+    )
+    oidc_user_claim: str = setting(
+        TextSetting("sub"), "The claim that names the user; ACLs call it User:oidc:NAME."
+    )
+    oidc_roles_claim: str = setting(
+        TextSetting(""), "A claim that lists roles of the user; empty: the provider gives none."
+    )
+    audit_file: str = setting(
+        TextSetting(""),
+        "File that gets a line of JSON for each login, refusal and change; empty: none.",
     )
     # Replication.
     heartbeat_interval_ms: int = setting(
@@ -305,6 +343,9 @@ class NodeConfig:
         """Raises StreamlogError(INVALID_CONFIG) for a value that is not allowed."""
         for key, each in NODE_SETTINGS.items():
             object.__setattr__(self, field_of(key), each.check(getattr(self, field_of(key))))
+        if self.authentication == "auto":
+            closed = self.admin_password_file or self.oidc_issuer
+            object.__setattr__(self, "authentication", "required" if closed else "off")
         self._check_addresses()
         if self.election_timeout_ms < ELECTION_HEARTBEATS_MIN * self.heartbeat_interval_ms:
             raise refusal(

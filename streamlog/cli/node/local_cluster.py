@@ -34,6 +34,8 @@ RESERVE, RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
 """Of several nodes on one disk; a reserve is a real file."""
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
+ADMIN = "admin"
+PASSWORD_FILE = "admin.password"  # noqa: S105 - its name
 
 
 def free_ports(count: int) -> list[int]:
@@ -66,14 +68,21 @@ class LocalCluster:
     """Node processes 1 to `nodes`, their data under one directory: `node-1/`, `node-1.log`,
     `node-1.pid`, ..."""
 
-    def __init__(self, directory: Path, nodes: int, ports: Sequence[int] = ()) -> None:
+    def __init__(
+        self, directory: Path, nodes: int, ports: Sequence[int] = (), *, secure: bool = False
+    ) -> None:
         """`ports`: of the nodes in order, and as many above the last one for what operators ask
-        them; free ones are chosen when none are given."""
+        them; free ones are chosen when none are given. `secure`: with TLS, logins and audit files;
+        `start` makes certificates and the admin's password where there are none."""
         chosen = list(ports) or free_ports(2 * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
         self.operations = {n: f"{HOST}:{chosen[nodes - 1] + n}" for n in range(1, nodes + 1)}
         """Where the nodes answer /metrics, /healthz and /readyz."""
+        self.secure = secure
+        self.certs = directory / "certs"
+        self.ca_file = self.certs / "ca.crt"
+        self.password_file = directory / PASSWORD_FILE
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     @property
@@ -85,6 +94,21 @@ class LocalCluster:
     def data_directories(self) -> list[Path]:
         """Of the nodes in order."""
         return [self.directory / f"node-{node}" for node in self.addresses]
+
+    @property
+    def client_environment(self) -> dict[str, str]:
+        """Variables with which commands and the Python client log in as the admin, if they must."""
+        if not self.secure:
+            return {}
+        return {
+            "STREAMLOG_CA_FILE": str(self.ca_file),
+            "STREAMLOG_USER": ADMIN,
+            "STREAMLOG_PASSWORD_FILE": str(self.password_file),
+        }
+
+    def audit_file_of(self, node: int) -> Path:
+        """Where a secure node records logins, refusals and changes."""
+        return self.directory / f"node-{node}.audit"
 
     def log_of(self, node: int) -> Path:
         """Where the node's output goes."""
@@ -110,6 +134,8 @@ class LocalCluster:
         self._refuse_ports_in_use()
         try:
             self.directory.mkdir(parents=True, exist_ok=True)
+            if self.secure:
+                self._make_credentials()
             for node in self.addresses:
                 self.spawn(node)
         except OSError as error:
@@ -117,6 +143,24 @@ class LocalCluster:
                 f"can not start nodes in {self.directory}: {error.strerror}"
             ) from error
         await self.await_ready()
+
+    def _make_credentials(self) -> None:
+        from streamlog.cli.certs import directory, files
+
+        if not self.password_file.exists():
+            files.write(self.password_file, f"{secrets.token_hex(16)}\n".encode(), files.PRIVATE)
+        if self.ca_file.exists():
+            directory.renew(self.certs)  # it may have been kept for more than a year
+        directory.init(self.certs, dict.fromkeys(self.addresses, (HOST, "localhost")), [ADMIN])
+
+    def _security_of(self, node: int) -> dict[str, str]:
+        if not self.secure:
+            return {}
+        return {
+            "STREAMLOG_CERTS_DIR": str(self.certs / f"node-{node}"),
+            "STREAMLOG_ADMIN_PASSWORD_FILE": str(self.password_file),
+            "STREAMLOG_AUDIT_FILE": str(self.audit_file_of(node)),
+        }
 
     def _refuse_ports_in_use(self) -> None:
         """Another cluster would answer there for nodes of this one that are about to fail."""
@@ -160,17 +204,13 @@ class LocalCluster:
 
     async def await_ready(self) -> None:
         """Wait until every started node serves. Raises CommandFailed when one ended or hangs."""
-        # gRPC is imported only after processes were started: it and fork do not go together.
-        from streamlog.host.network import NodeNetwork
-
-        network = NodeNetwork()
         deadline = asyncio.get_running_loop().time() + START_TIMEOUT_S
         waiting = list(self._processes)
         while waiting:
             for node in list(waiting):
                 if self.exit_code(node) is not None:
                     raise CommandFailed(self.how_it_ended(node))
-                if await serves(network, self.addresses[node], HEALTH_TIMEOUT_MS):
+                if await self._serves(node):
                     waiting.remove(node)
             if waiting and asyncio.get_running_loop().time() > deadline:
                 raise CommandFailed(
@@ -179,6 +219,25 @@ class LocalCluster:
                 )
             if waiting:
                 await asyncio.sleep(HEALTH_PAUSE_S)
+
+    async def _serves(self, node: int) -> bool:
+        # gRPC is imported only after processes were started: it and fork do not go together.
+        from streamlog.host.network import NodeNetwork
+
+        if not self.secure:
+            return await serves(NodeNetwork(), self.addresses[node], HEALTH_TIMEOUT_MS)
+        import grpc
+        from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+        trust = grpc.ssl_channel_credentials(self.ca_file.read_bytes())
+        options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
+        async with grpc.aio.secure_channel(self.addresses[node], trust, options) as channel:
+            check = health_pb2_grpc.HealthStub(channel).Check
+            try:
+                answer = await check(health_pb2.HealthCheckRequest(), timeout=1)
+            except grpc.RpcError:
+                return False
+        return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
     def how_it_ended(self, node: int) -> str:
         """What is known of a node that ended."""
@@ -202,7 +261,7 @@ class LocalCluster:
                     *(["--bootstrap"] if node in voters else []),
                     "--stop-with-input",
                 ],
-                env={RESERVE: RESERVE_BYTES, **os.environ},
+                env={RESERVE: RESERVE_BYTES, **os.environ, **self._security_of(node)},
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,

@@ -1,0 +1,1 @@
+"""`streamlog certs`: the CAs of a cluster, and certificates for its nodes and clients."""

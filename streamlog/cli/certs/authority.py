@@ -1,0 +1,169 @@
+"""CAs, and the certificates that they issue: ECDSA P-256, with the extensions of RFC 5280. No I/O."""
+
+from __future__ import annotations
+
+import ipaddress
+import secrets
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+CA_VALIDITY: Final = timedelta(days=3_653)
+VALIDITY: Final = timedelta(days=365)
+BACKDATING: Final = timedelta(hours=1)
+"""A machine whose clock is behind accepts a new certificate, too."""
+
+SERVER: Final = (ExtendedKeyUsageOID.SERVER_AUTH,)
+CLIENT: Final = (ExtendedKeyUsageOID.CLIENT_AUTH,)
+PEER: Final = SERVER + CLIENT
+
+
+@dataclass(frozen=True, slots=True)
+class CertifiedKey:
+    """A certificate and its private key."""
+
+    certificate: x509.Certificate
+    key: ec.EllipticCurvePrivateKey
+
+    @property
+    def certificate_pem(self) -> bytes:
+        return bundle([self.certificate])
+
+    @property
+    def key_pem(self) -> bytes:
+        return self.key.private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.PKCS8,
+            serialization.NoEncryption(),
+        )
+
+
+def bundle(certificates: Iterable[x509.Certificate]) -> bytes:
+    """As PEM, one after the other."""
+    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+
+
+def new_key() -> ec.EllipticCurvePrivateKey:
+    """Of the curve that every TLS library has."""
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def make_ca(name: str = "streamlog CA", validity: timedelta = CA_VALIDITY) -> CertifiedKey:
+    """A root that signs leaves only. Its name gets a random end: bundles are searched by name."""
+    key, subject = new_key(), _subject(f"{name} {secrets.token_hex(4)}")
+    builder = _builder(subject, key.public_key(), validity, ca=True)
+    return CertifiedKey(builder.issuer_name(subject).sign(key, hashes.SHA256()), key)
+
+
+def issue(
+    ca: CertifiedKey,
+    common_name: str,
+    usages: Sequence[x509.ObjectIdentifier],
+    *,
+    hosts: Iterable[str] = (),
+    node_id: int | None = None,
+    validity: timedelta = VALIDITY,
+) -> CertifiedKey:
+    """A new key with its certificate.
+
+    Args:
+        ca: signs it.
+        common_name: 1 to 64 characters; of a client, its user.
+        usages: SERVER, CLIENT or PEER.
+        hosts: DNS names and IP addresses.
+        node_id: the node that a peer certificate stands for.
+        validity: from now; negative: it expired so long ago.
+    """
+    names = [_host(host) for host in hosts]
+    if node_id is not None:
+        names.append(x509.UniformResourceIdentifier(f"streamlog:node:{node_id}"))
+    key = new_key()
+    return CertifiedKey(
+        sign(ca, _subject(common_name), key.public_key(), usages, names, validity), key
+    )
+
+
+def sign(
+    ca: CertifiedKey,
+    subject: x509.Name,
+    key: CertificatePublicKeyTypes,
+    usages: Sequence[x509.ObjectIdentifier],
+    names: Sequence[x509.GeneralName],
+    validity: timedelta,
+) -> x509.Certificate:
+    """A leaf certificate for a key that exists."""
+    issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca.key.public_key())
+    builder = (
+        _builder(subject, key, validity, ca=False)
+        .issuer_name(ca.certificate.subject)
+        .add_extension(issuer, critical=False)
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+    )
+    if names:
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    return builder.sign(ca.key, hashes.SHA256())
+
+
+def names_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    """Its subject alternative names."""
+    try:
+        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    except x509.ExtensionNotFound:
+        return []
+    return list(found.value)
+
+
+def issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+    """It bears that CA's signature."""
+    try:
+        certificate.verify_directly_issued_by(ca)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
+def _builder(
+    subject: x509.Name, key: CertificatePublicKeyTypes, validity: timedelta, *, ca: bool
+) -> x509.CertificateBuilder:
+    now = datetime.now(UTC)
+    usage = x509.KeyUsage(
+        digital_signature=not ca,
+        key_cert_sign=ca,
+        crl_sign=ca,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(min(now, now + validity) - BACKDATING)
+        .not_valid_after(now + validity)
+        .add_extension(x509.BasicConstraints(ca, path_length=0 if ca else None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def _subject(common_name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+
+
+def _host(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)

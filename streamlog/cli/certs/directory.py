@@ -1,0 +1,258 @@
+"""The directory that `streamlog certs` keeps.
+
+    ca/peer-ca.pem   key and certificate of the CA of the node port; stays with the operator
+    ca/ca.pem        the same of listeners and clients: with two CAs no client is ever a node
+    ca/*.next.pem    during a rotation: trusted, but does not sign yet
+    ca/*.old.crt     during a rotation: still trusted, but signs no more
+    ca.crt           what clients trust
+    node-N/          a node's certs.dir: peer-ca.crt peer.crt peer.key ca.crt server.crt server.key
+    client-NAME/     ca.crt client.crt client.key
+
+Every function raises CommandFailed, and one that was interrupted can be run again.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from streamlog.cli.certs import authority
+from streamlog.cli.certs.authority import VALIDITY, CertifiedKey
+from streamlog.cli.certs.files import PRIVATE, PUBLIC, read_certificates, read_key, write
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """What a certificate is for."""
+
+    holders: str
+    """Pattern of the folders that have one."""
+    ca: str
+    usages: Sequence[x509.ObjectIdentifier]
+
+
+CAS: Final = {"peer-ca": "streamlog peer CA", "ca": "streamlog CA"}
+KINDS: Final = {
+    "peer": Kind("node-*", "peer-ca", authority.PEER),
+    "server": Kind("node-*", "ca", authority.SERVER),
+    "client": Kind("client-*", "ca", authority.CLIENT),
+}
+"""By the stem of their files."""
+
+
+def init(
+    root: Path,
+    nodes: Mapping[int, Sequence[str]],
+    clients: Iterable[str] = (),
+    validity: timedelta = VALIDITY,
+) -> list[Path]:
+    """Make the CAs, nodes (hosts by id) and clients that are not there yet; the new folders."""
+    with _locked(root, create=True):
+        before = list(root.iterdir())
+        if not (root / "ca").exists():
+            if any(root.glob("*.crt")) or _leaves(root):
+                raise _no_cas(root)
+            with _new_folder(root / "ca", 0o700) as folder:
+                for ca in CAS:
+                    _write_ca(folder / f"{ca}.pem", ca)
+        if not (root / "ca.crt").exists():
+            write(root / "ca.crt", _trusted(root, "ca"), PUBLIC)
+        for node, hosts in nodes.items():
+            _add(root / f"node-{node}", f"streamlog node {node}", validity, hosts, node)
+        for user in clients:
+            _add(root / f"client-{user}", user, validity)
+        return sorted(path for path in root.glob("*/") if path not in before)
+
+
+def renew(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
+    """Replace every leaf certificate; their paths. Keys stay, so a pair fits at every moment."""
+    with _locked(root):
+        return _reissue(root, validity, new_keys=False)
+
+
+def trust_new_cas(root: Path) -> list[Path]:
+    """Step 1 of a rotation: make new CAs, and add them to the bundles; their paths."""
+    with _locked(root):
+        if any(root.glob("ca/*.old.crt")):
+            raise _out_of_order("the last rotation is not finished", "drop")
+        for ca in CAS:
+            if not (path := root / "ca" / f"{ca}.next.pem").exists():
+                _write_ca(path, ca)
+        return _write_bundles(root)
+
+
+def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
+    """Step 2: the new CAs sign from now on. Leaves get new keys, too: a rotation is how a key that
+    has leaked is revoked."""
+    with _locked(root):
+        for path, ca in _bundles(root).items():
+            held = read_certificates(path)
+            if len(held) < 2 or not all(each in held for each in _cas(root, ca)):
+                raise _out_of_order(f"{path} does not have a new CA yet", "trust")
+        for ca in CAS:
+            current = root / "ca" / f"{ca}.pem"
+            if (following := current.with_suffix(".next.pem")).exists():
+                old = authority.bundle(read_certificates(current))
+                write(current.with_suffix(".old.crt"), old, PUBLIC)
+                following.replace(current)
+        return _reissue(root, validity, new_keys=True)
+
+
+def drop_old_cas(root: Path) -> list[Path]:
+    """Step 3: take the old CAs out of the bundles; their paths."""
+    with _locked(root):
+        if any(root.glob("ca/*.next.pem")):
+            raise _out_of_order("the old CAs still sign", "reissue")
+        if all(len(read_certificates(path)) == 1 for path in _bundles(root)):
+            raise _out_of_order("no rotation is under way", "trust")
+        for path in _leaves(root):
+            ca = load_ca(root, KINDS[path.stem].ca)
+            if not authority.issued_by(read_certificates(path)[0], ca.certificate):
+                raise _out_of_order(f"{path} is not of the new CA", "reissue")
+        for path in root.glob("ca/*.old.crt"):
+            path.unlink()
+        return _write_bundles(root)
+
+
+def load_ca(root: Path, ca: str) -> CertifiedKey:
+    """The "peer-ca" or "ca" that signs."""
+    path = root / "ca" / f"{ca}.pem"
+    certificate, key = read_certificates(path)[0], read_key(path)
+    if (
+        not isinstance(key, ec.EllipticCurvePrivateKey)
+        or key.public_key() != certificate.public_key()
+    ):
+        raise CommandFailed(f"{path} is not a CA of 'streamlog certs init'; restore it")
+    return CertifiedKey(certificate, key)
+
+
+def write_pair(path: Path, pair: CertifiedKey) -> None:
+    """NAME.crt, and NAME.key beside it."""
+    write(path.with_suffix(".key"), pair.key_pem, PRIVATE)
+    write(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC)
+
+
+def _add(
+    holder: Path, name: str, validity: timedelta, hosts: Sequence[str] = (), node: int | None = None
+) -> None:
+    if holder.exists():
+        return
+    with _new_folder(holder, 0o755) as folder:
+        for stem, kind in KINDS.items():
+            if holder.match(kind.holders):
+                ca = _signer(holder.parent, kind, validity)
+                node_id = node if stem == "peer" else None
+                pair = authority.issue(
+                    ca, name, kind.usages, hosts=hosts, node_id=node_id, validity=validity
+                )
+                write_pair(folder / stem, pair)
+                write(folder / f"{kind.ca}.crt", _trusted(holder.parent, kind.ca), PUBLIC)
+
+
+def _reissue(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
+    leaves = {path: read_certificates(path)[0] for path in _leaves(root)}
+    signers = {stem: _signer(root, kind, validity) for stem, kind in KINDS.items()}
+    for path, old in leaves.items():
+        key = authority.new_key() if new_keys else None
+        usages, names = KINDS[path.stem].usages, authority.names_of(old)
+        public = (key or old).public_key()
+        new = authority.sign(signers[path.stem], old.subject, public, usages, names, validity)
+        if key is None:
+            write(path, authority.bundle([new]), PUBLIC)
+        else:
+            write_pair(path, CertifiedKey(new, key))
+    return list(leaves)
+
+
+def _signer(root: Path, kind: Kind, validity: timedelta) -> CertifiedKey:
+    ca = load_ca(root, kind.ca)
+    end = ca.certificate.not_valid_after_utc
+    if datetime.now(UTC) + validity > end:
+        raise CommandFailed(
+            f"a certificate of {validity.days} days would outlive its CA ({end:%Y-%m-%d}); take"
+            " fewer --days, or new CAs: 'streamlog certs renew --rotate-ca trust'"
+        )
+    return ca
+
+
+def _leaves(root: Path) -> list[Path]:
+    return sorted(
+        p for stem, kind in KINDS.items() for p in root.glob(f"{kind.holders}/{stem}.crt")
+    )
+
+
+def _bundles(root: Path) -> dict[Path, str]:
+    """The files that say whom to trust, with their CA."""
+    beside = [(leaf, KINDS[leaf.stem].ca) for leaf in _leaves(root)]
+    return {root / "ca.crt": "ca"} | {leaf.with_stem(ca): ca for leaf, ca in beside}
+
+
+def _cas(root: Path, ca: str) -> list[x509.Certificate]:
+    current = root / "ca" / f"{ca}.pem"
+    others = filter(Path.exists, map(current.with_suffix, (".next.pem", ".old.crt")))
+    return [read_certificates(path)[0] for path in (current, *others)]
+
+
+def _trusted(root: Path, ca: str) -> bytes:
+    return authority.bundle(_cas(root, ca))
+
+
+def _write_bundles(root: Path) -> list[Path]:
+    contents = {path: _trusted(root, ca) for path, ca in _bundles(root).items()}
+    for path, content in contents.items():
+        write(path, content, PUBLIC)
+    return list(contents)
+
+
+def _write_ca(path: Path, ca: str) -> None:
+    made = authority.make_ca(CAS[ca])
+    write(path, made.certificate_pem + made.key_pem, PRIVATE)
+
+
+@contextmanager
+def _new_folder(path: Path, mode: int) -> Iterator[Path]:
+    """To be filled; it gets its name when it is whole."""
+    with tempfile.TemporaryDirectory(prefix=".new-", dir=path.parent) as temporary:
+        yield Path(temporary)
+        Path(temporary).chmod(mode)
+        Path(temporary).rename(path)
+
+
+@contextmanager
+def _locked(root: Path, *, create: bool = False) -> Iterator[None]:
+    """One command at a time: two could leave the key of one beside the certificate of the other."""
+    try:
+        if create:
+            root.mkdir(parents=True, exist_ok=True)
+        elif not (root / "ca").is_dir():
+            raise _no_cas(root)
+        with ExitStack() as stack:
+            descriptor = os.open(root, os.O_RDONLY)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+    except OSError as error:
+        raise CommandFailed(f"can not use the directory {root}: {error.strerror}") from error
+
+
+def _no_cas(root: Path) -> CommandFailed:
+    return CommandFailed(
+        f"there is no {root / 'ca'}; name the directory that 'streamlog certs init' made, or give"
+        " that command a new one",
+        EXIT_USAGE,
+    )
+
+
+def _out_of_order(why: str, step: str) -> CommandFailed:
+    return CommandFailed(f"{why}; '--rotate-ca {step}' comes first", EXIT_USAGE)

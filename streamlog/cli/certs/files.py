@@ -1,0 +1,63 @@
+"""PEM files: read with errors for people, and written so that a reader never sees half of one."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+from streamlog.cli.failure import CommandFailed
+
+PUBLIC: Final = 0o644
+PRIVATE: Final = 0o600
+FILE_BYTES_MAX: Final = 1 << 20
+
+
+def read_certificates(path: Path) -> list[x509.Certificate]:
+    """One or more. Raises CommandFailed."""
+    try:
+        return x509.load_pem_x509_certificates(_read(path))
+    except (ValueError, x509.InvalidVersion) as error:
+        raise CommandFailed(f"{path} holds no certificate in PEM") from error
+
+
+def read_key(path: Path) -> PrivateKeyTypes:
+    """Raises CommandFailed."""
+    try:
+        return load_pem_private_key(_read(path), password=None)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise CommandFailed(f"{path} holds no unencrypted private key in PEM") from error
+
+
+def write(path: Path, content: bytes, mode: int) -> None:
+    """Create or replace a file atomically. When root replaces one, its owner stays: a node's user
+    must go on reading it. Raises CommandFailed."""
+    try:
+        descriptor, temporary = tempfile.mkstemp(prefix=".new-", dir=path.parent)
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                if os.geteuid() == 0 and path.exists():
+                    os.fchown(descriptor, path.stat().st_uid, path.stat().st_gid)
+                os.fchmod(descriptor, mode)
+                file.write(content)
+                file.flush()
+                os.fsync(descriptor)
+            Path(temporary).replace(path)
+        finally:
+            Path(temporary).unlink(missing_ok=True)
+    except OSError as error:
+        raise CommandFailed(f"can not write {path}: {error.strerror}") from error
+
+
+def _read(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(FILE_BYTES_MAX)
+    except OSError as error:
+        raise CommandFailed(f"can not read {path}: {error.strerror}") from error

@@ -12,7 +12,7 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  test-engines wheels sanitize crash-states bench cluster clean
+  test-engines wheels sanitize crash-states fuzz bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -126,8 +126,12 @@ sim: install  ## Simulate: SEEDS=300 START=0, or BUDGET_MIN=80, or one SEED=17 t
 crash-states: install  ## What power cuts leave of a disk, thousands of states: STATES=8000 SEED=1.
 	$(BIN)/python -m jepsen_like.crash_states $(if $(STATES),--states $(STATES)) $(if $(SEED),--seed $(SEED))
 
-bench: install  ## Beside Kafka and NATS on this machine; QUICK=1 for five minutes.
-	$(BIN)/python -m benchmarks $(if $(QUICK),--quick)
+fuzz: install  ## Feed the decoders mutated input: MINUTES=60, TARGET= for one of them, SEED=1.
+	$(BIN)/python -m jepsen_like.fuzz $(if $(MINUTES),--minutes $(MINUTES)) \
+	  $(if $(TARGET),--target $(TARGET)) $(if $(SEED),--seed $(SEED))
+
+bench: install  ## Beside Kafka and NATS on this machine; QUICK=1 for five minutes, SECURE=1 with TLS and logins.
+	$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(if $(SECURE),--secure)
 
 cluster: install  ## Three nodes on loopback until Ctrl-C.
 	$(BIN)/streamlog dev --nodes 3

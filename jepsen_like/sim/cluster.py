@@ -26,6 +26,7 @@ from replication.errors import DirectoryOutdated, ReplicationError
 from replication.group import ReplicatedGroup
 from replication.ports import Ports
 from replication.types import METADATA_GROUP, GroupId, NodeId
+from streamlog.access.ports import AccessPorts
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.server.member import Member
@@ -77,7 +78,7 @@ class NodeLike(Protocol):
         ...
 
 
-BuildNode = Callable[[NodeConfig, Ports], NodeLike]
+BuildNode = Callable[[NodeConfig, Ports, AccessPorts], NodeLike]
 
 
 @dataclass(slots=True)
@@ -103,6 +104,7 @@ class SimNode:
     def __init__(self, node_id: NodeId, config: NodeConfig, disk: SimDisk) -> None:
         self.node_id, self.config, self.disk = node_id, config, disk
         self.host = f"node{node_id}"
+        self.access = AccessPorts()
         self.lives = 0
         self.life: Life | None = None
         self.paused = False
@@ -190,11 +192,11 @@ class SimCluster:
             offset=self._rng.random() * CLOCK_OFFSET_SECONDS_MAX,
         )
         self.loops.append(loop)
-        network = SimNetwork(self._fabric, node.host, loop)
+        network = SimNetwork(self._fabric, node.host, loop, node.node_id)
         clock = SimClock(loop, node.wall_offset_ms)
         rng = self._scheduler.random(f"{name} life {node.lives}")
         ports = Ports(clock=clock, disk=node.disk, network=network, random=rng)
-        built = self._build_node(node.config, ports)
+        built = self._build_node(node.config, ports, node.access)
         task = loop.create_task(built.start())
         node.life = life = Life(node.lives, loop, network, clock, built, task)
         watched = WatchedProcess(

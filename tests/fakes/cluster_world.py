@@ -37,7 +37,7 @@ class Node:
     def __init__(self, world: World, node_id: int, disk: SimDisk) -> None:
         self.world, self.node_id, self.disk = world, NodeId(node_id), disk
         self.loop = world.scheduler.new_loop(f"n{node_id}")
-        self.network = SimNetwork(world.net, f"n{node_id}", self.loop)
+        self.network = SimNetwork(world.net, f"n{node_id}", self.loop, node_id)
         self.failures: list[Exception] = []
         self.config = NodeConfig(
             node_id=node_id,

@@ -64,7 +64,7 @@ class Node:
         self.node_id = NodeId(node_id)
         self.disk = disk
         self.loop: SimLoop = cluster.scheduler.new_loop(f"node{node_id}.{boot}", offset=10.0 * boot)
-        self.network = SimNetwork(cluster.fabric, host_of(node_id), self.loop)
+        self.network = SimNetwork(cluster.fabric, host_of(node_id), self.loop, node_id)
         self.codec = BatchEntryCodec()
         self.store = MemoryStore(disk, self.codec, cluster.fsync_ms)
         self.failures: list[Exception] = []

@@ -15,6 +15,7 @@ from jepsen_like.sim.ports.network import SimChannel, SimNetwork
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
+from streamlog.access.ports import AccessPorts
 from streamlog.model.settings.node import NodeConfig
 from streamlog.server.member import Member
 from streamlog.server.node import Node, build_node
@@ -26,7 +27,9 @@ PATIENCE_S = 120.0
 class NodeWorld:
     """Nodes that serve. A test has it from a fixture, made within `silence`."""
 
-    def __init__(self, *, nodes: int = 3, **settings: Any) -> None:
+    def __init__(
+        self, *, nodes: int = 3, access: AccessPorts | None = None, **settings: Any
+    ) -> None:
         """The first three are the configured controllers; `settings` of NodeConfig."""
         options = replace(
             draw_options(1),
@@ -49,6 +52,7 @@ class NodeWorld:
         )
         for number, node in enumerate(self.cluster.nodes.values(), start=1):
             node.config = self.configured(number, replace(node_config(options, number), **settings))
+            node.access = access or AccessPorts()
             self.cluster.start(node)
         self.loop = self.scheduler.new_loop("client")
         self.network = SimNetwork(self.fabric, "client", self.loop)

@@ -3,22 +3,40 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 
 from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.ports.clock import SimClock
-from jepsen_like.sim.ports.network import SimNetwork
-from replication.ports import Channel
+from jepsen_like.sim.ports.network import SimChannel, SimNetwork
 from streamlog.client.transport import ClientStream, Environment
 from streamlog.gateway.connector import RemoteChannel
 
 
-class _TappedChannel(RemoteChannel):
-    def __init__(self, channel: Channel, tap: GroupTap) -> None:
-        super().__init__(channel)
-        self._tap = tap
+class _Authorized:
+    """`replication.ports.Channel` whose calls carry a header."""
 
-    def stream(self, method: str) -> ClientStream:
-        return self._tap.tapped(method, super().stream(method))
+    def __init__(self, channel: SimChannel, authorization: str) -> None:
+        self.unary = partial(channel.unary, authorization=authorization)
+        self.stream = partial(channel.stream, authorization=authorization)
+        self.close = channel.close
+
+
+class _ClientChannel:
+    def __init__(self, channel: SimChannel, tap: GroupTap | None) -> None:
+        self._channel, self._tap = channel, tap
+
+    async def unary(
+        self, method: str, request: bytes, timeout_ms: float, authorization: str = ""
+    ) -> bytes:
+        channel = RemoteChannel(_Authorized(self._channel, authorization))
+        return await channel.unary(method, request, timeout_ms)
+
+    def stream(self, method: str, authorization: str = "") -> ClientStream:
+        stream = RemoteChannel(_Authorized(self._channel, authorization)).stream(method)
+        return stream if self._tap is None else self._tap.tapped(method, stream)
+
+    async def close(self) -> None:
+        await self._channel.close()
 
 
 class SimConnector:
@@ -27,10 +45,9 @@ class SimConnector:
     def __init__(self, network: SimNetwork, tap: GroupTap | None) -> None:
         self._network, self._tap = network, tap
 
-    def connect(self, address: str) -> RemoteChannel:
+    def connect(self, address: str) -> _ClientChannel:
         """A channel; nothing is sent yet."""
-        channel = self._network.connect(address)
-        return RemoteChannel(channel) if self._tap is None else _TappedChannel(channel, self._tap)
+        return _ClientChannel(self._network.connect(address), self._tap)
 
 
 def client_environment(

@@ -19,12 +19,11 @@ from typing import Final
 from jepsen_like.sim.ports.fabric import Fabric, Listening, Pipe, Process
 from replication.errors import invariant
 from replication.ports import (
-    ANONYMOUS,
     Call,
     CallFailed,
+    PrincipalKind,
+    Service,
     StatusCode,
-    StreamHandler,
-    UnaryHandler,
 )
 
 MESSAGE_OVERHEAD_BYTES: Final = 5
@@ -176,12 +175,22 @@ def _wake(future: asyncio.Future[None] | None) -> None:
 class SimCall:
     """One call, at both ends; also the `ServerStream` that its handler gets."""
 
-    def __init__(self, connection: Connection, method: str, *, unary: bool) -> None:
+    def __init__(
+        self, connection: Connection, method: str, authorization: str, *, unary: bool
+    ) -> None:
         fabric = connection.fabric
         client, server = connection.client, connection.server
         self.connection = connection
         self.method = method
         self.unary = unary
+        self.call = Call(
+            method,
+            client.principal,
+            connection.listener.name,
+            f"sim:{client.host}",
+            authorization=authorization,
+        )
+        self._from_node = client.principal.kind is PrincipalKind.NODE
         self.up = Half(fabric, client, server)
         self.down = Half(fabric, server, client)
         self.task: asyncio.Task[None] | None = None
@@ -251,13 +260,6 @@ class SimCall:
 
     # The server's end, as its handler sees it.
 
-    @property
-    def call(self) -> Call:
-        """See `ServerStream.call`."""
-        connection = self.connection
-        peer = f"sim:{connection.client.host}"
-        return Call(self.method, ANONYMOUS, connection.listener.name, peer)
-
     async def receive(self) -> bytes | None:
         """See `ServerStream.receive`."""
         return await self.up.receive()
@@ -283,37 +285,31 @@ class SimCall:
         if not listener.accepting:
             self._finish(End(CallFailed(StatusCode.UNAVAILABLE, "the server is shutting down")))
             return
-        if self.unary:
-            unary_handler = listener.unary.get(item.method)
-            if unary_handler is not None:
-                run = self._run_unary(unary_handler, item.request or b"")
-                self.task = self.connection.server.loop.create_task(run)
-                return
-        else:
-            stream_handler = listener.streams.get(item.method)
-            if stream_handler is not None:
-                self.task = self.connection.server.loop.create_task(
-                    self._run_stream(stream_handler)
-                )
-                return
-        self._finish(End(CallFailed(StatusCode.UNIMPLEMENTED, f"no method {item.method}")))
+        service = listener.services.get(item.method[1:].partition("/")[0])
+        if (
+            service is None
+            or (service.nodes_only and not self._from_node)
+            or item.method not in (listener.unary if self.unary else listener.streams)
+        ):
+            self._finish(End(CallFailed(StatusCode.UNIMPLEMENTED, f"no method {item.method}")))
+            return
+        run = self._run(service, item.request or b"")
+        self.task = self.connection.server.loop.create_task(run)
 
-    async def _run_unary(self, handler: UnaryHandler, request: bytes) -> None:
+    async def _run(self, service: Service, request: bytes) -> None:
+        listener, response = self.connection.listener, None
         try:
-            response = await handler(self.call, request)
+            if service.admit is not None and not self._from_node:
+                await service.admit(self.call)
+            if self.unary:
+                response = await listener.unary[self.method](self.call, request)
+                self._count(response)
+            else:
+                await listener.streams[self.method](self)
         except BaseException as failure:  # all of them end the call
             self._finish(End(self._status_of(failure)))
         else:
-            self._count(response)
             self._finish(End(None, response))
-
-    async def _run_stream(self, handler: StreamHandler) -> None:
-        try:
-            await handler(self)
-        except BaseException as failure:  # all of them end the call
-            self._finish(End(self._status_of(failure)))
-        else:
-            self._finish(End(None))
 
     def _status_of(self, failure: BaseException) -> CallFailed:
         if isinstance(failure, CallFailed):
@@ -386,9 +382,9 @@ class Connection:
         fabric.connections[self.connection_id] = self
         fabric.counters.connections += 1
 
-    def new_call(self, method: str, *, unary: bool) -> SimCall:
+    def new_call(self, method: str, authorization: str, *, unary: bool) -> SimCall:
         """A call on this connection; `open` begins it."""
-        call = SimCall(self, method, unary=unary)
+        call = SimCall(self, method, authorization, unary=unary)
         self._calls[id(call)] = call
         return call
 

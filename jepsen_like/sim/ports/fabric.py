@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.scheduler import Scheduler
-from replication.ports import StreamHandler, UnaryHandler
+from replication.ports import Principal, Service, StreamHandler, UnaryHandler
 
 RETRANSMISSION_MS: Final = (0.0, 1_000.0)
 """Until TCP sends again what was not acknowledged."""
@@ -68,6 +68,7 @@ class Process(Protocol):
     host: str
     loop: SimLoop
     alive: bool
+    principal: Principal
 
     def die(self) -> None:
         """It runs no more."""
@@ -79,6 +80,7 @@ class Listening(Protocol):
 
     name: str
     accepting: bool
+    services: dict[str, Service]
     unary: dict[str, UnaryHandler]
     streams: dict[str, StreamHandler]
 

@@ -16,7 +16,16 @@ from jepsen_like.sim.ports.calls import GIVEN_UP, Connection, SimCall
 from jepsen_like.sim.ports.fabric import Fabric, Listening
 from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.volume import os_error
-from replication.ports import CallFailed, Service, StatusCode, StreamHandler, UnaryHandler
+from replication.ports import (
+    ANONYMOUS,
+    CallFailed,
+    Principal,
+    PrincipalKind,
+    Service,
+    StatusCode,
+    StreamHandler,
+    UnaryHandler,
+)
 
 FIRST_EPHEMERAL_PORT: Final = 32_768
 CONNECT_RETRY_MS: Final = (200.0, 300.0)
@@ -27,7 +36,13 @@ CLOSE_POLL_MS: Final = 5.0
 class SimNetwork:
     """The network as one process sees it; dies with the process."""
 
-    def __init__(self, fabric: Fabric, host: str, loop: SimLoop) -> None:
+    def __init__(
+        self, fabric: Fabric, host: str, loop: SimLoop, node_id: int | None = None
+    ) -> None:
+        """Without `node_id` it is a client's, which does not find the services for nodes."""
+        self.principal = (
+            ANONYMOUS if node_id is None else Principal(PrincipalKind.NODE, str(node_id))
+        )
         self.fabric = fabric
         self.host = host
         self.loop = loop
@@ -78,6 +93,7 @@ class SimListener:
         self.network = network
         self.name = name
         self.accepting = True
+        self.services = {service.name: service for service in services}
         self.unary: dict[str, UnaryHandler] = {}
         self.streams: dict[str, StreamHandler] = {}
         self._port = port
@@ -133,9 +149,11 @@ class SimChannel:
         self._calls: dict[int, _ClientCall] = {}
         self._closed = False
 
-    async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
+    async def unary(
+        self, method: str, request: bytes, timeout_ms: float, authorization: str = ""
+    ) -> bytes:
         """One call with its deadline."""
-        call = _ClientCall(self, method, unary=True, request=request)
+        call = _ClientCall(self, method, authorization, unary=True, request=request)
         self._begin(call)
         timer = self._network.loop.call_later(
             timeout_ms / 1000,
@@ -154,9 +172,9 @@ class SimChannel:
             raise CallFailed(StatusCode.INTERNAL, "a unary call ended without a response")
         return response
 
-    def stream(self, method: str) -> _ClientCall:
+    def stream(self, method: str, authorization: str = "") -> _ClientCall:
         """Begins the call at once, as gRPC does."""
-        call = _ClientCall(self, method, unary=False, request=None)
+        call = _ClientCall(self, method, authorization, unary=False, request=None)
         self._begin(call)
         return call
 
@@ -238,10 +256,16 @@ class _ClientCall:
     """`replication.ports.ClientStream`, from before there is a connection."""
 
     def __init__(
-        self, channel: SimChannel, method: str, *, unary: bool, request: bytes | None
+        self,
+        channel: SimChannel,
+        method: str,
+        authorization: str,
+        *,
+        unary: bool,
+        request: bytes | None,
     ) -> None:
         self._channel = channel
-        self._method = method
+        self._method, self._authorization = method, authorization
         self._unary = unary
         self._request = request
         self._call: SimCall | None = None
@@ -255,7 +279,7 @@ class _ClientCall:
         if isinstance(outcome, CallFailed):
             self.fail(outcome)
             return
-        self._call = outcome.new_call(self._method, unary=self._unary)
+        self._call = outcome.new_call(self._method, self._authorization, unary=self._unary)
         self._call.open(self._request)
         self._wake()
 

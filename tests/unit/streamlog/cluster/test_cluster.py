@@ -66,7 +66,7 @@ class Node:
         self.name = f"n{config.node_id}"
         self.node_id = NodeId(config.node_id)
         self.loop = world.scheduler.new_loop(self.name)
-        self.network = SimNetwork(world.net, self.name, self.loop)
+        self.network = SimNetwork(world.net, self.name, self.loop, self.node_id)
         self.view = ClusterView(config)
         self.failures: list[Exception] = []
         self.joined: list[int] = []
@@ -623,7 +623,7 @@ def discovery_of(node: Node, config: NodeConfig, identity: FakeIdentity) -> Disc
         view=node.view,
         host=node.host,
         local=LocalStateFile(SimDisk()),
-        channels=PeerChannels(SimNetwork(node.world.net, "n9", node.loop)),
+        channels=PeerChannels(SimNetwork(node.world.net, "n9", node.loop, 9)),
         random=node.world.random,
         claims=Claims(),
     )

@@ -327,3 +327,30 @@ def test_a_defect_of_a_handler_is_reported(world: World) -> None:
     with pytest.raises(CallFailed, match="INTERNAL"):
         world.at_client(channel.unary("/b/B", b"", 1000))
     assert found == ["server /b/B KeyError('x')"]
+
+
+def test_who_calls(world: World) -> None:
+    """Clients are admitted by their header and miss what is for nodes; nodes are known by id."""
+
+    async def who(call: Call, _: bytes) -> bytes:
+        return f"{call.principal} {call.authorization}".encode()
+
+    async def admit(call: Call) -> bool:
+        if not call.authorization:
+            raise CallFailed(StatusCode.UNAUTHENTICATED, "who?")
+        return True
+
+    services = [
+        Service("t.All", {"Who": who}, {}, admit=admit),
+        Service("t.Nodes", {"Who": who}, {}, nodes_only=True),
+    ]
+    world.at_server(world.server.listen("server:2", services))
+    client = world.client.connect("server:2")
+    assert world.at_client(client.unary("/t.All/Who", b"", 1000, "key")) == b"Anonymous key"
+    with pytest.raises(CallFailed, match="UNAUTHENTICATED"):
+        world.at_client(client.unary("/t.All/Who", b"", 1000))
+    with pytest.raises(CallFailed, match="UNIMPLEMENTED"):
+        world.at_client(client.unary("/t.Nodes/Who", b"", 1000, "key"))
+    node = SimNetwork(world.fabric, "node", world.client_loop, 7).connect("server:2")
+    for service in services:
+        assert world.at_client(node.unary(f"/{service.name}/Who", b"", 1000)) == b"Node:7 "

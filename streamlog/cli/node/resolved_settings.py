@@ -44,6 +44,14 @@ OTHER_VARIABLES: Final = frozenset(
         "LOG_FORMAT",
         "LOG_LEVEL",
         "NO_EXTENSIONS",
+        "CA_FILE",
+        "TLS",
+        "CERT_FILE",
+        "KEY_FILE",
+        "USER",
+        "PASSWORD_FILE",
+        "TOKEN_FILE",
+        "NODE_CERTS_DIR",
     )
 )
 """Variables of the command line that are no settings of a node."""
@@ -200,7 +208,12 @@ def read_file(path: Path) -> dict[str, str]:
             f"can not read the configuration {path}: {error.strerror}", EXIT_USAGE
         ) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise CommandFailed(f"{path} is not TOML: {error}", EXIT_USAGE) from error
+        hint = ""
+        if "overwrite a value" in str(error):
+            hint = (
+                '; a key is there twice, or continues another one and needs quotes: "bind.protocol"'
+            )
+        raise CommandFailed(f"{path} is not TOML: {error}{hint}", EXIT_USAGE) from error
     texts: dict[str, str] = {}
     for key, value in _entries(tables):
         if isinstance(value, list) and all(isinstance(item, str) for item in value):

@@ -5,6 +5,7 @@ An IPv6 host is written in brackets, "[::1]:9092".
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from dataclasses import dataclass, replace
 from typing import Final
@@ -46,6 +47,24 @@ def host_of(address: str) -> str:
 def port_of(address: str) -> int:
     """Port of a checked address."""
     return int(address.rpartition(":")[2])
+
+
+def is_loopback(host: str) -> bool:
+    """The host can be reached from this machine only; a name other than localhost is not."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def is_unspecified(host: str) -> bool:
+    """The host stands for every address of the machine."""
+    try:
+        return ipaddress.ip_address(host).is_unspecified
+    except ValueError:
+        return False
 
 
 @dataclass(frozen=True, slots=True)

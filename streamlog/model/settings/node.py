@@ -8,26 +8,29 @@ Invariant: a NodeConfig that exists is valid, cross-checks included.
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
 from streamlog.model.settings.address import (
     CLIENTS,
-    PROTOCOLS,
+    GRPC,
+    GRPC_TLS,
     AddressSetting,
     ControllersSetting,
     ListenerConfig,
     ListenersSetting,
     host_of,
+    is_unspecified,
     port_of,
 )
 from streamlog.model.settings.quantity import GIB, KIB, MIB
+from streamlog.model.settings.security import check_security, implied
 from streamlog.model.settings.setting import (
     BooleanSetting,
     ChoiceSetting,
     IntegerSetting,
+    PathSetting,
     TextSetting,
     field_of,
     parse_settings,
@@ -84,22 +87,68 @@ class NodeConfig:
     """The setting new.cluster."""
     insecure: bool = setting(
         BooleanSetting(False),
-        "Allow a bind address that other machines reach although traffic is not encrypted.",
+        "Allow addresses that other machines reach although the node is open: it lacks TLS on them,"
+        " peer.tls = required or authentication = required.",
     )
     operations_bind: str = setting(
         AddressSetting("", optional=True),
-        "Where the node answers /metrics, /healthz and /readyz over HTTP, unencrypted; empty:"
+        "Where the node answers /metrics, /healthz and /readyz over HTTP, without a login; empty:"
         " nowhere.",
+    )
+    operations_tls: bool = setting(
+        BooleanSetting(False),
+        "operations.bind speaks HTTPS, with the certificate of tls.cert.file.",
+    )
+    operations_insecure: bool = setting(
+        BooleanSetting(False),
+        "Allow an operations.bind that other machines reach without TLS, and nothing else.",
+    )
+    # TLS.
+    certs_dir: str = setting(
+        PathSetting(""),
+        "The node's directory from `streamlog certs init`: it stands for each file of TLS that is"
+        " not set. Those files are read again every 10 s and on SIGHUP.",
+    )
+    peer_tls: str = setting(
+        ChoiceSetting("auto", ("auto", "off", "optional", "required")),
+        "Mutual TLS between nodes. required: never clear text. optional, while a cluster is being"
+        " closed: both are accepted, and TLS is used with every node that offers it. auto: required"
+        " with a peer.cert.file, else off.",
+    )
+    peer_cert_file: str = setting(
+        PathSetting(""),
+        "The node's certificate for other nodes, in PEM, with the URI streamlog:node:N of its id.",
+    )
+    peer_key_file: str = setting(PathSetting(""), "The private key of peer.cert.file.")
+    peer_ca_file: str = setting(PathSetting(""), "CAs that the certificates of nodes come from.")
+    bind_protocol: str = setting(
+        ChoiceSetting("auto", ("auto", GRPC, GRPC_TLS)),
+        "What clients speak at bind. auto: grpc-tls with a tls.cert.file, else grpc. In TOML the key"
+        " needs quotes.",
+    )
+    tls_cert_file: str = setting(
+        PathSetting(""),
+        "The certificate of listeners with TLS, in PEM, for the hosts that they advertise.",
+    )
+    tls_key_file: str = setting(PathSetting(""), "The private key of tls.cert.file.")
+    tls_ca_file: str = setting(
+        PathSetting(""),
+        "CAs that tls.cert.file of all nodes comes from: nodes ask each other at bind for peer.port."
+        " Empty: the public ones.",
+    )
+    tls_client_ca_file: str = setting(
+        PathSetting(""), "CAs that the certificates of clients at a grpc-mtls listener come from."
     )
     # Logins.
     authentication: str = setting(
         ChoiceSetting("auto", ("auto", "off", "optional", "required")),
         "required: clients log in, and may do what ACLs allow. off: anybody may do anything."
         " optional, while a cluster is being closed: ACLs hold for those who log in, the others may"
-        " do anything. auto: required when bind speaks TLS or a way to log in is set up, else off.",
+        " do anything. auto: required when bind speaks TLS, or with a grpc-mtls listener,"
+        " admin.password.file or oidc.issuer; else off.",
     )
     admin_password_file: str = setting(
-        TextSetting(""),
+        PathSetting(""),
         "File with the password of the user admin, who is created with all rights in a cluster"
         " that never had users; otherwise it changes nothing.",
     )
@@ -116,7 +165,7 @@ class NodeConfig:
         TextSetting(""), "Where the provider's keys are; empty: where its discovery document says."
     )
     oidc_ca_file: str = setting(
-        TextSetting(""), "CAs that the provider's certificate comes from; empty: the system's."
+        PathSetting(""), "CAs that the provider's certificate comes from; empty: the system's."
     )
     oidc_user_claim: str = setting(
         TextSetting("sub"), "The claim that names the user; ACLs call it User:oidc:NAME."
@@ -125,7 +174,7 @@ class NodeConfig:
         TextSetting(""), "A claim that lists roles of the user; empty: the provider gives none."
     )
     audit_file: str = setting(
-        TextSetting(""),
+        PathSetting(""),
         "File that gets a line of JSON for each login, refusal and change; empty: none.",
     )
     # Replication.
@@ -286,6 +335,14 @@ class NodeConfig:
         "Connections that clients and other nodes may have at a time; a further one is closed at"
         " once. 0: as many as the limit on open files (ulimit -n) leaves.",
     )
+    open_connections_per_address: int = setting(
+        IntegerSetting(0, 0, 1_000_000, unlimited=0),
+        "Connections that clients of one IP address may have at a time. In TOML the key needs quotes.",
+    )
+    handshake_timeout_ms: int = setting(
+        IntegerSetting(5_000, 100, 120_000),
+        "A connection that has not finished its handshake within this time is closed.",
+    )
     request_timeout_ms: int = setting(
         IntegerSetting(30_000, 100, 600_000),
         "Longest time that a change of metadata or a produce request waits for a majority.",
@@ -343,9 +400,9 @@ class NodeConfig:
         """Raises StreamlogError(INVALID_CONFIG) for a value that is not allowed."""
         for key, each in NODE_SETTINGS.items():
             object.__setattr__(self, field_of(key), each.check(getattr(self, field_of(key))))
-        if self.authentication == "auto":
-            closed = self.admin_password_file or self.oidc_issuer
-            object.__setattr__(self, "authentication", "required" if closed else "off")
+        for key, value in implied(self).items():
+            object.__setattr__(self, field_of(key), value)
+        check_security(self)
         self._check_addresses()
         if self.election_timeout_ms < ELECTION_HEARTBEATS_MIN * self.heartbeat_interval_ms:
             raise refusal(
@@ -356,16 +413,7 @@ class NodeConfig:
             )
 
     def _check_addresses(self) -> None:
-        """Refuse what is open to the world or can not be reached; fill in what was left out."""
-        bound = [("bind", self.bind), ("operations.bind", self.operations_bind)]
-        for key, address in (*bound, *(("listeners", each.bind) for each in self.listeners)):
-            if address and not self.insecure and not is_loopback(host_of(address)):
-                raise refusal(
-                    key,
-                    address,
-                    "a loopback address (127.0.0.0/8, ::1, localhost) while traffic is not"
-                    " encrypted; set insecure to allow any other",
-                )
+        """Refuse what can not be bound or reached; fill in what was left out."""
         if self.peer_port and self.bind.endswith(f":{self.peer_port}"):
             raise refusal(
                 "peer.port", self.peer_port, f"another port than that of bind ({self.bind})"
@@ -414,7 +462,10 @@ class NodeConfig:
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]:
         """All listeners for clients; the first one is that of `bind`."""
-        return (ListenerConfig(CLIENTS, PROTOCOLS[0], self.bind, self.advertised), *self.listeners)
+        return (
+            ListenerConfig(CLIENTS, self.bind_protocol, self.bind, self.advertised),
+            *self.listeners,
+        )
 
     @property
     def is_controller(self) -> bool:
@@ -436,21 +487,3 @@ class NodeConfig:
 
 NODE_SETTINGS: Final = settings_of(NodeConfig)
 """By key."""
-
-
-def is_loopback(host: str) -> bool:
-    """The host can be reached from this machine only; a name other than localhost is not."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
-
-
-def is_unspecified(host: str) -> bool:
-    """The host stands for every address of the machine."""
-    try:
-        return ipaddress.ip_address(host).is_unspecified
-    except ValueError:
-        return False

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 TEXT_CHARACTERS_MAX = 255
 """Longest value of a text setting, and longest part of a value that an error repeats."""
+PATH_CHARACTERS_MAX = 4_096
 
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0")
@@ -212,6 +213,23 @@ class TextSetting(Setting[str]):
             or not value.isprintable()
         ):
             raise refusal(self.key, value, self.allowed)
+        return value
+
+
+@dataclass(frozen=True, slots=True)
+class PathSetting(Setting[str]):
+    """Where a file or directory is; empty: there is none."""
+
+    @property
+    def allowed(self) -> str:
+        return "a path, or empty"
+
+    def check(self, value: object) -> str:
+        if not isinstance(value, str):
+            raise refusal(self.key, value, self.allowed)
+        if len(value) > PATH_CHARACTERS_MAX or not value.isprintable() or "-----BEGIN" in value:
+            # Not repeated: it may be the secret itself.
+            raise refusal(self.key, "…", "the path of a file, not its content")
         return value
 
 

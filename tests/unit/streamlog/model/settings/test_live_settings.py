@@ -94,6 +94,7 @@ def test_the_live_settings_are_these() -> None:
         "retention.check.ms",
         "scrub.bytes.per.second",
         "scrub.interval.ms",
+        "session.lifetime.ms",
         "shutdown.handover.ms",
         "subscribe.buffer.bytes",
         "subscribe.message.bytes",

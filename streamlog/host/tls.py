@@ -1,0 +1,279 @@
+"""The certificates of a node: read from their files, checked, held in memory, renewed while it runs.
+
+There are two sets, each replaced as a whole or not at all: one for the other nodes, one for clients.
+Files are replaced one after the other, so a set that does not fit is nothing unusual: the last good
+one stays. `cryptography` is imported where it is used, which spares open nodes its time and memory.
+
+Invariant: a set that is in force completed a handshake with itself when it was loaded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import ssl
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from streamlog.host.secret_file import read_file, read_secret_file, unusable
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.node import NodeConfig
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+RELOAD_S: Final = 10.0
+REMINDER_S: Final = 3_600.0
+"""Between two lines of the log about the same trouble."""
+RENEW_BEFORE_MS: Final = 30 * 86_400_000
+RENEW_BEFORE_SHARE: Final = 5
+"""A short-lived certificate is due in this last part of its life; tools renew in the last third."""
+_NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class KeyPair:
+    """A certificate with its key, and the CAs of those like it; all in PEM."""
+
+    chain: bytes = field(repr=False)
+    key: bytes = field(repr=False)
+    ca: bytes = field(repr=False)
+    """Empty: the system's."""
+    expires_at_ms: int
+    """Of the certificate or of an issuer, whichever comes first; Unix milliseconds."""
+    renew_at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerTls(KeyPair):
+    """For clients and operators."""
+
+    client_ca: bytes = field(repr=False)
+    context: ssl.SSLContext = field(compare=False)
+    """Of a server that asks for no certificate."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerTls(KeyPair):
+    """For mutual TLS 1.3 between nodes."""
+
+    node_id: int
+    server: ssl.SSLContext = field(compare=False)
+    client: ssl.SSLContext = field(compare=False)
+
+
+Tls = TypeVar("Tls", ListenerTls, PeerTls)
+
+
+class Certificates:
+    """The sets in force; None where the settings ask for none. Any thread may read them."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        """Blocks. Raises StreamlogError(INVALID_CONFIG) with the file and what is wrong with it."""
+        self._config = config
+        self.peer = _load_own_peer_tls(config) if config.peer_tls != "off" else None
+        self.listener = load_listener_tls(config) if config.tls_cert_file else None
+        self._asked = asyncio.Event()
+        self._told: dict[tuple[str, str], tuple[str, float]] = {}
+        """By event and setting: what the log last said, and when."""
+
+    def reload_soon(self) -> None:
+        """End the pause of `keep_current`."""
+        self._told.clear()
+        self._asked.set()
+
+    async def keep_current(self, looked: Callable[[], None]) -> None:
+        """Reload now and then, and call back each time; until it is cancelled."""
+        while True:
+            self._asked.clear()
+            await self.reload()
+            looked()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RELOAD_S):
+                    await self._asked.wait()
+
+    async def reload(self) -> None:
+        """Take over each set that changed and is good."""
+        if self.peer is not None:
+            self.peer = await self._renewed("peer.cert.file", self.peer, _load_own_peer_tls)
+        if self.listener is not None:
+            self.listener = await self._renewed("tls.cert.file", self.listener, load_listener_tls)
+
+    async def _renewed(self, key: str, held: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
+        try:
+            found = await asyncio.to_thread(load, self._config)
+        except StreamlogError as error:
+            found = held
+            if self._is_news("refused", key, error.message):
+                _LOG.error("certificate_reload_failed", extra={"reason": error.message})
+        expires = _moment(found.expires_at_ms)
+        if found != held:
+            held = found
+            _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expires})
+        if time.time() * 1_000 >= held.renew_at_ms and self._is_news("expiring", key, expires):
+            _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expires})
+        return held
+
+    def _is_news(self, event: str, key: str, text: str) -> bool:
+        before, told_s = self._told.get((event, key), ("", 0.0))
+        if text == before and time.monotonic() - told_s < REMINDER_S:
+            return False
+        self._told[event, key] = text, time.monotonic()
+        return True
+
+
+def node_named(uris: Iterable[str]) -> int | None:
+    """The node of a certificate with these URIs; None unless they name exactly one."""
+    named = {int(match[1]) for uri in uris if (match := _NODE_URI.fullmatch(uri))}
+    return named.pop() if len(named) == 1 else None
+
+
+def load_listener_tls(config: NodeConfig) -> ListenerTls:
+    """Of the settings tls.*. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
+    files = _Files("tls", config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
+    server, client = files.context(ssl.PROTOCOL_TLS_SERVER), files.context(ssl.PROTOCOL_TLS_CLIENT)
+    if not files.cas:
+        client.verify_mode = ssl.CERT_NONE  # only the trial uses it
+    files.try_handshake(server, client)
+    client_cas = _certificates("tls.client.ca.file", config.tls_client_ca_file)
+    return ListenerTls(*files.key_pair(), _pem(client_cas), server)
+
+
+def load_peer_tls(config: NodeConfig) -> PeerTls:
+    """Of the settings peer.*, for any node id. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
+    files = _Files("peer", config.peer_cert_file, config.peer_key_file, config.peer_ca_file)
+    node_id = node_named(_uris(files.chain[0]))
+    if node_id is None:
+        raise files.unusable(
+            "is not the certificate of a node, which has one URI streamlog:node:N among its subject"
+            " alternative names; `streamlog certs init` makes such"
+        )
+    server, client = files.context(ssl.PROTOCOL_TLS_SERVER), files.context(ssl.PROTOCOL_TLS_CLIENT)
+    for context in (server, client):
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.verify_mode = ssl.CERT_REQUIRED
+    server.num_tickets = 0  # a resumed session shows no certificate that could have expired
+    files.try_handshake(server, client)
+    return PeerTls(*files.key_pair(), node_id, server, client)
+
+
+def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
+    tls = load_peer_tls(config)
+    if tls.node_id != config.node_id:
+        why = f"is the certificate of node {tls.node_id}, and node.id is {config.node_id}"
+        raise unusable("peer.cert.file", config.peer_cert_file, why)
+    return tls
+
+
+def reason_of(error: OSError) -> str:
+    """What OpenSSL or the system has to say, without the places in their sources."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return error.verify_message
+    if isinstance(error, ssl.SSLError) and error.reason:
+        return error.reason.lower().replace("_", " ")
+    return str(error)
+
+
+class _Files:
+    """The files of one set, read. Everything here raises StreamlogError(INVALID_CONFIG)."""
+
+    def __init__(self, prefix: str, cert_file: str, key_file: str, ca_file: str) -> None:
+        self._prefix, self._cert_file, self._key_file = prefix, cert_file, key_file
+        self._ca_file = ca_file
+        self.chain = _certificates(f"{prefix}.cert.file", cert_file)
+        self._key = read_secret_file(f"{prefix}.key.file", key_file)
+        self.cas = _certificates(f"{prefix}.ca.file", ca_file)
+        if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
+            why = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
+            raise unusable(f"{prefix}.key.file", key_file, why)
+        begins_ms, ends_ms = _validity_ms(self.chain[0])
+        if time.time() * 1_000 > ends_ms:
+            raise self.unusable(f"expired at {_moment(ends_ms)}: `streamlog certs renew` renews it")
+        if time.time() * 1_000 < begins_ms:
+            raise self.unusable(f"is not valid before {_moment(begins_ms)}: is the clock right?")
+
+    def unusable(self, why: str) -> StreamlogError:
+        return unusable(f"{self._prefix}.cert.file", self._cert_file, why)
+
+    def key_pair(self) -> tuple[bytes, bytes, bytes, int, int]:
+        """The fields of `KeyPair`."""
+        spans = [_validity_ms(each) for each in self.chain]
+        if roots := [_validity_ms(ca) for ca in self.cas if ca.subject == self.chain[-1].issuer]:
+            spans.append(max(roots, key=lambda span: span[1]))
+        begins_ms, ends_ms = min(spans, key=lambda span: span[1])
+        ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_BEFORE_SHARE)
+        return _pem(self.chain), self._key, _pem(self.cas), ends_ms, ends_ms - ahead_ms
+
+    def context(self, side: int) -> ssl.SSLContext:
+        context = ssl.SSLContext(side)
+        context.check_hostname = False
+        context.verify_flags |= (
+            ssl.VERIFY_X509_PARTIAL_CHAIN
+        )  # an intermediate CA may be the anchor
+        try:
+            # `ssl` takes no key from memory. Should the files change in between, the next reload
+            # finds them changed. Without a password it would ask the terminal for one.
+            context.load_cert_chain(self._cert_file, self._key_file, password=b"")
+            if self.cas:
+                context.load_verify_locations(cadata=_pem(self.cas).decode())
+        except OSError as error:
+            why = f"does not go with the key in {self._key_file}: {reason_of(error)}"
+            raise self.unusable(why) from error
+        return context
+
+    def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+        """What others would refuse is found here: the wrong CA, a missing link, the wrong usage."""
+        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        ends = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
+        try:
+            for end in ends * 3:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+        except ssl.SSLError as error:
+            trusting = f" with the CAs of {self._ca_file}" if self._ca_file else ""
+            raise self.unusable(f"fails a handshake{trusting}: {reason_of(error)}") from error
+
+
+def _certificates(key: str, path: str) -> list[x509.Certificate]:
+    from cryptography import x509
+
+    if not path:
+        return []
+    content = read_file(key, path)
+    try:
+        return x509.load_pem_x509_certificates(content)
+    except (ValueError, x509.InvalidVersion) as error:
+        swapped = ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
+        raise unusable(key, path, f"is not a certificate in PEM{swapped}") from error
+
+
+def _uris(certificate: x509.Certificate) -> list[str]:
+    from cryptography import x509
+
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+        return []
+    return names.value.get_values_for_type(x509.UniformResourceIdentifier)
+
+
+def _pem(certificates: Iterable[x509.Certificate]) -> bytes:
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
+
+
+def _validity_ms(certificate: x509.Certificate) -> tuple[int, int]:
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return int(begins.timestamp()) * 1_000, int(ends.timestamp()) * 1_000
+
+
+def _moment(unix_ms: int) -> str:
+    return datetime.fromtimestamp(unix_ms // 1_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,0 +1,134 @@
+"""How the settings of TLS and logins go together: what `auto` means, and what is refused."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
+
+from streamlog.model.settings.address import (
+    CLIENTS,
+    GRPC,
+    GRPC_MTLS,
+    GRPC_TLS,
+    host_of,
+    is_loopback,
+)
+from streamlog.model.settings.setting import field_of, refusal
+
+if TYPE_CHECKING:
+    from streamlog.model.settings.node import NodeConfig
+
+CERTS_DIR_FILES: Final = {
+    "peer.cert.file": "peer.crt",
+    "peer.key.file": "peer.key",
+    "peer.ca.file": "peer-ca.crt",
+    "tls.cert.file": "server.crt",
+    "tls.key.file": "server.key",
+    "tls.ca.file": "ca.crt",
+    "tls.client.ca.file": "ca.crt",
+}
+_PEER_FILES: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
+_LISTENER_FILES: Final = ("tls.cert.file", "tls.key.file")
+_NEEDS: Final = {
+    **dict.fromkeys(_PEER_FILES, _PEER_FILES),
+    **dict.fromkeys((*_LISTENER_FILES, "tls.ca.file", "tls.client.ca.file"), _LISTENER_FILES),
+    "operations.tls": (*_LISTENER_FILES, "operations.bind"),
+    "oidc.issuer": ("oidc.audience",),
+    **dict.fromkeys(
+        ("oidc.audience", "oidc.jwks.url", "oidc.ca.file", "oidc.roles.claim"), ("oidc.issuer",)
+    ),
+}
+"""What must be set when a setting is: half of a set must not leave a node open by mistake."""
+_PROTOCOL_NEEDS: Final = {
+    GRPC: (),
+    GRPC_TLS: _LISTENER_FILES,
+    GRPC_MTLS: (*_LISTENER_FILES, "tls.client.ca.file"),
+}
+
+
+def implied(config: NodeConfig) -> dict[str, str]:
+    """By key: the files that certs.dir stands for, and what each `auto` comes to."""
+    values = {key: getattr(config, field_of(key)) for key in CERTS_DIR_FILES}
+    if config.certs_dir:
+        for key, name in CERTS_DIR_FILES.items():
+            values[key] = values[key] or f"{config.certs_dir.rstrip('/')}/{name}"
+    if config.peer_tls == "auto":
+        values["peer.tls"] = "required" if values["peer.cert.file"] else "off"
+    if config.bind_protocol == "auto":
+        values["bind.protocol"] = GRPC_TLS if values["tls.cert.file"] else GRPC
+    if config.authentication == "auto":
+        closed = (
+            config.admin_password_file
+            or config.oidc_issuer
+            or values.get("bind.protocol", config.bind_protocol) != GRPC
+            or any(each.protocol == GRPC_MTLS for each in config.listeners)
+        )
+        values["authentication"] = "required" if closed else "off"
+    return values
+
+
+def check_security(config: NodeConfig) -> None:
+    """Raises StreamlogError(INVALID_CONFIG) for what lacks its other half, or is open to the world."""
+    for key, needed in _NEEDS.items():
+        if value := getattr(config, field_of(key)):
+            _require(config, key, value, needed)
+    if config.peer_tls != "off":
+        _require(config, "peer.tls", config.peer_tls, _PEER_FILES)
+    _require(config, "bind.protocol", config.bind_protocol, _PROTOCOL_NEEDS[config.bind_protocol])
+    for each in config.listeners:
+        _require(config, "listeners", each, _PROTOCOL_NEEDS[each.protocol])
+    for key, url in (("oidc.issuer", config.oidc_issuer), ("oidc.jwks.url", config.oidc_jwks_url)):
+        if url and not is_protected_url(url):
+            raise refusal(key, url, "an https:// URL, or http:// with a loopback host")
+    if not config.oidc_user_claim:
+        raise refusal("oidc.user.claim", "", "the name of a claim, such as sub or email")
+    if not config.insecure:
+        _check_exposure(config)
+
+
+def missing_to_be_closed(config: NodeConfig) -> list[str]:
+    """The settings that the node lacks to let nobody in; empty: it is closed. Clear text on
+    loopback does not count: it stays on the machine, and its callers log in as all do."""
+    missing = [] if config.peer_tls == "required" else ["peer.tls = required"]
+    for each in config.client_listeners:
+        if each.protocol == GRPC and not is_loopback(host_of(each.bind)):
+            named = f"{GRPC_TLS} on the listener {each.name}"
+            missing.append(f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS else named)
+    if config.authentication != "required":
+        missing.append("authentication = required")
+    return missing
+
+
+def is_protected_url(url: str) -> bool:
+    """Nobody on the way can change what it answers."""
+    try:
+        parts = urlsplit(url)
+        host = parts.hostname if parts.port != 0 else None
+    except ValueError:
+        return False
+    if not host:
+        return False
+    return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(host))
+
+
+def _require(config: NodeConfig, key: str, value: object, needed: tuple[str, ...]) -> None:
+    if missing := [each for each in needed if not getattr(config, field_of(each))]:
+        instead = " (certs.dir names all files at once)" if missing[0] in CERTS_DIR_FILES else ""
+        raise refusal(key, value, f"only together with {' and '.join(missing)}{instead}")
+
+
+def _check_exposure(config: NodeConfig) -> None:
+    loopback = "a loopback address (127.0.0.0/8, ::1, localhost)"
+    missing = missing_to_be_closed(config)
+    for each in config.client_listeners:
+        if missing and not is_loopback(host_of(each.bind)):
+            raise refusal(
+                "bind" if each.name == CLIENTS else "listeners",
+                each.bind,
+                f"{loopback} while the node lacks {', '.join(missing)}. Close it (`streamlog certs"
+                " init`, then certs.dir and admin.password.file), or set insecure to allow any other",
+            )
+    exposed = config.operations_bind and not is_loopback(host_of(config.operations_bind))
+    if exposed and not (config.operations_tls or config.operations_insecure):
+        allowed = f"{loopback}, unless operations.tls or operations.insecure is set"
+        raise refusal("operations.bind", config.operations_bind, allowed)

@@ -20,6 +20,8 @@ CALLS_MAX = 10_000
 """Calls under way on one server; a further one ends with RESOURCE_EXHAUSTED."""
 CONNECTIONS_MAX = 1_000_000
 """Unless the caller says otherwise, who knows how many descriptors there are."""
+HANDSHAKE_TIMEOUT_MS = 120_000
+"""gRPC's own, unless the caller says otherwise; for TLS and the preface of HTTP/2."""
 METADATA_BYTES_MAX = 16 << 10
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
@@ -30,7 +32,11 @@ IDENTITY_ONLY = 1
 Options = tuple[tuple[str, int | str], ...]
 
 
-def server_options(message_bytes_max: int, connections_max: int = CONNECTIONS_MAX) -> Options:
+def server_options(
+    message_bytes_max: int,
+    connections_max: int = CONNECTIONS_MAX,
+    handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
+) -> Options:
     """Options of a server that takes and sends messages up to so many bytes."""
     return (
         ("grpc.max_receive_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
@@ -43,6 +49,7 @@ def server_options(message_bytes_max: int, connections_max: int = CONNECTIONS_MA
         ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.max_allowed_incoming_connections", connections_max),
+        ("grpc.server_handshake_timeout_ms", handshake_timeout_ms),
         ("grpc.so_reuseport", 0),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
         ("grpc.http2.min_ping_interval_without_data_ms", PING_INTERVAL_MIN_MS),

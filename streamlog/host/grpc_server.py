@@ -23,14 +23,22 @@ from replication.ports import (
     ANONYMOUS,
     Call,
     CallFailed,
+    Principal,
+    PrincipalKind,
     Service,
     StatusCode,
     StreamHandler,
     UnaryHandler,
 )
-from streamlog.host.grpc_options import CALLS_MAX, CONNECTIONS_MAX, server_options
+from streamlog.host.grpc_options import (
+    CALLS_MAX,
+    CONNECTIONS_MAX,
+    HANDSHAKE_TIMEOUT_MS,
+    server_options,
+)
+from streamlog.host.tls import ListenerTls
 from streamlog.model.settings import address as addresses
-from streamlog.model.settings.address import CLIENTS
+from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
 
 DETAILS_KEY = "grpc-status-details-bin"
 MESSAGE_BYTES_MAX = 2_000
@@ -44,6 +52,7 @@ CUT = "…"
 _PLAIN = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _LOG = logging.getLogger(__name__)
 AGENT = "user-agent"
+AUTHORIZATION = "authorization"
 _LIBRARY = "grpc-"
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 _Context = grpc.aio.ServicerContext[bytes, bytes]
@@ -91,25 +100,55 @@ async def listen(
     message_bytes_max: int,
     connections_max: int = CONNECTIONS_MAX,
     name: str = CLIENTS,
+    *,
+    protocol: str = GRPC,
+    tls: Callable[[], ListenerTls] | None = None,
+    handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
+    connections_per_address: int = 0,
 ) -> GrpcListener:
-    """Bind and serve; `name` is the listener's.
+    """Bind and serve; `name` and `protocol` are the listener's. `tls` is asked at each handshake, on
+    a thread of gRPC's. `connections_per_address`: 0 for no limit.
 
     Raises:
         OSError: with the errno of the bind and the address; EADDRINUSE when the port is taken.
     """
+    del connections_per_address
+    mutual = protocol == GRPC_MTLS
+    credentials = None if protocol == GRPC else _credentials(tls, mutual=mutual)
     host, port = split_address(address)
     await _probe(address, host, port)
     server = grpc.aio.server(
-        options=server_options(message_bytes_max, connections_max),
+        options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
         maximum_concurrent_rpcs=CALLS_MAX,
     )
-    server.add_generic_rpc_handlers([_handlers(service, name) for service in services])
+    server.add_generic_rpc_handlers([_handlers(service, name, mutual) for service in services])
     try:
-        bound = server.add_insecure_port(address)
+        if credentials is None:
+            bound = server.add_insecure_port(address)
+        else:
+            bound = server.add_secure_port(address, credentials)
     except RuntimeError as error:
         raise OSError(errno.EADDRINUSE, "the address can not be bound", address) from error
     await server.start()
     return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}")
+
+
+def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc.ServerCredentials:
+    """New connections get the certificates of the moment; open ones stay."""
+    if tls is None:
+        raise ValueError("a listener with TLS needs certificates")
+    held = tls()
+
+    def configuration() -> grpc.ServerCertificateConfiguration:
+        client_ca = held.client_ca if mutual else None
+        return grpc.ssl_server_certificate_configuration([(held.key, held.chain)], client_ca)
+
+    def renewed() -> Any:
+        nonlocal held
+        before, held = held, tls()
+        return None if held is before else configuration()
+
+    return grpc.dynamic_ssl_server_credentials(configuration(), renewed, mutual)
 
 
 def split_address(address: str) -> tuple[str, int]:
@@ -136,13 +175,13 @@ async def _probe(address: str, host: str, port: int) -> None:
         raise OSError(error.errno, error.strerror, address) from error
 
 
-def _handlers(service: Service, listener: str) -> grpc.GenericRpcHandler:
+def _handlers(service: Service, listener: str, mutual: bool) -> grpc.GenericRpcHandler:
     methods: dict[str, Any] = {}
     for name, unary in service.unary.items():
-        call_of = partial(_call_of, f"/{service.name}/{name}", listener)
+        call_of = partial(_call_of, f"/{service.name}/{name}", listener, mutual)
         methods[name] = grpc.unary_unary_rpc_method_handler(_unary(call_of, unary))
     for name, stream in service.streams.items():
-        call_of = partial(_call_of, f"/{service.name}/{name}", listener)
+        call_of = partial(_call_of, f"/{service.name}/{name}", listener, mutual)
         methods[name] = grpc.stream_stream_rpc_method_handler(_stream(call_of, stream))
     return grpc.method_handlers_generic_handler(service.name, methods)
 
@@ -180,15 +219,27 @@ def _stream(
     return call
 
 
-def _call_of(method: str, listener: str, context: _Context) -> Call:
+def _call_of(method: str, listener: str, mutual: bool, context: _Context) -> Call:
     remaining_s = context.time_remaining()
     deadline_ms = None
     if remaining_s is not None:
         deadline_ms = (asyncio.get_running_loop().time() + remaining_s) * 1_000
-    agent = next((str(v) for key, v in context.invocation_metadata() or () if key == AGENT), "")
+    agent = authorization = ""
+    for key, value in context.invocation_metadata() or ():
+        if key == AGENT:
+            agent = str(value)
+        elif key == AUTHORIZATION:
+            authorization = str(value)
     # Applications say who they are before the name of their gRPC library.
     client_id = "" if agent.startswith(_LIBRARY) else unquote(agent.partition(f" {_LIBRARY}")[0])
-    return Call(method, ANONYMOUS, listener, context.peer(), client_id, deadline_ms)
+    principal = _certified(context) if mutual else ANONYMOUS
+    return Call(method, principal, listener, context.peer(), client_id, deadline_ms, authorization)
+
+
+def _certified(context: _Context) -> Principal:
+    """The user that the client's certificate names."""
+    name = b"".join(context.auth_context().get("x509_common_name", ())).decode(errors="replace")
+    return Principal(PrincipalKind.USER, name) if name else ANONYMOUS
 
 
 def _defect(call: Call, error: Exception) -> CallFailed:

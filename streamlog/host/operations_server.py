@@ -6,7 +6,7 @@ loop that does not answer is told as 503 with the reason, which is what a livene
 Bounds: CONNECTIONS_MAX connections at a time (more are closed at once), REQUEST_BYTES_MAX bytes of
 a request, REQUEST_SECONDS for it to arrive and LOOP_SECONDS for the loop to answer, and
 RESPONSE_SECONDS for the client to take the answer. A connection carries one request, so no client
-keeps a thread longer than these together.
+keeps a thread longer than these together, and the time for a TLS handshake.
 
 Rejected: a server on the event loop, which would need a parser of HTTP and could not tell of a
 loop that hangs; the one of `prometheus_client`, which has none of the bounds.
@@ -30,6 +30,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any, Final, Protocol
 
 from streamlog.host.process import OUT_OF_DESCRIPTORS
+from streamlog.host.tls import ListenerTls
 
 CONNECTIONS_MAX: Final = 16
 REQUEST_BYTES_MAX: Final = 8 * 1024
@@ -65,14 +66,23 @@ Ask = Callable[[str], Awaitable[Answer | None]]
 class OperationsServer:
     """An HTTP server for one node; started and stopped by the owner of the loop."""
 
-    def __init__(self, address: tuple[str, int], ask: Ask) -> None:
+    def __init__(
+        self,
+        address: tuple[str, int],
+        ask: Ask,
+        *,
+        tls: Callable[[], ListenerTls] | None = None,
+        handshake_timeout_ms: float = 1_000 * REQUEST_SECONDS,
+    ) -> None:
         """Bind. Raises OSError with the errno of the bind.
 
         Args:
             address: host and port; port 0: one that the system chooses.
             ask: called on the loop that runs now, for each request.
+            tls: asked at each connection; None: clear text.
+            handshake_timeout_ms: for the whole of a TLS handshake.
         """
-        self._server = _Server(address, ask, asyncio.get_running_loop())
+        self._server = _Server(address, ask, tls, handshake_timeout_ms)
         self._thread = threading.Thread(
             target=self._server.serve_forever, args=(POLL_SECONDS,), name="operations", daemon=True
         )
@@ -100,9 +110,16 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
     block_on_close = False
     request_queue_size = CONNECTIONS_MAX
 
-    def __init__(self, address: tuple[str, int], ask: Ask, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self,
+        address: tuple[str, int],
+        ask: Ask,
+        tls: Callable[[], ListenerTls] | None,
+        handshake_timeout_ms: float,
+    ) -> None:
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-        self.ask, self.loop = ask, loop
+        self.ask, self.loop = ask, asyncio.get_running_loop()
+        self._tls, self._handshake_timeout_ms = tls, handshake_timeout_ms
         self._free = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _Handler)
 
@@ -134,6 +151,15 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
             super().process_request_thread(request, client_address)
         finally:
             self._free.release()
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        if self._tls is not None:
+            request.settimeout(self._handshake_timeout_ms / 1_000)
+            request = self._tls().context.wrap_socket(request, server_side=True)
+        try:
+            super().finish_request(request, client_address)
+        finally:
+            self.shutdown_request(request)  # The caller knows only the socket below TLS.
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         del request

@@ -1,0 +1,61 @@
+"""The real `AccessPorts` of a node: the first admin's password, the audit file, the OpenID provider."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from streamlog.access.ports import AccessPorts
+from streamlog.host.audit_file import AuditFile
+from streamlog.host.secret_file import read_secret_file, unusable
+from streamlog.model.access.scram import MECHANISMS, SALT_BYTES, ScramCredential, derive
+from streamlog.model.settings.node import NodeConfig
+
+
+@asynccontextmanager
+async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
+    """From before a node's start, when the loop may still be blocked, to after its stop.
+
+    Raises:
+        StreamlogError: INVALID_CONFIG, with the setting and what is wrong with its file.
+    """
+    ports = AccessPorts()
+    async with AsyncExitStack() as stack:
+        if config.admin_password_file:
+            ports = replace(ports, admin_credentials=_credentials(config.admin_password_file))
+        if config.audit_file:
+            audit = _audit_file(config.audit_file)
+            stack.push_async_callback(asyncio.to_thread, audit.close)
+            ports = replace(ports, audit=audit.write)
+        if config.oidc_issuer:
+            from streamlog.host.oidc import OidcProvider  # Other nodes start without PyJWT.
+
+            provider = OidcProvider(config)
+            fetching = asyncio.ensure_future(provider.run())
+            stack.push_async_callback(asyncio.wait, [fetching])
+            stack.callback(fetching.cancel)
+            ports = replace(ports, verify_jwt=provider.verify)
+        yield ports
+
+
+def _credentials(path: str) -> tuple[ScramCredential, ...]:
+    key = "admin.password.file"
+    try:
+        password = re.sub(r"\r?\n\Z", "", read_secret_file(key, path).decode())
+    except UnicodeDecodeError:
+        raise unusable(key, path, "is not text in UTF-8") from None
+    if not password or "\n" in password:
+        raise unusable(key, path, "must have one line, with the password")
+    return tuple(derive(each, password, secrets.token_bytes(SALT_BYTES)) for each in MECHANISMS)
+
+
+def _audit_file(path: str) -> AuditFile:
+    try:
+        return AuditFile(Path(path))
+    except OSError as error:
+        raise unusable("audit.file", path, f"can not be written: {error.strerror}") from error

@@ -1,0 +1,190 @@
+"""The signing keys of an OpenID provider, and the verification of a JWT by them; no I/O, no clock.
+
+PyJWT checks signature, issuer and audience. The key decides the algorithm, so a token can choose neither
+`none` nor an HMAC by the public key (RFC 8725 §2.1), and keys or URLs in its header are never used.
+Refusals repeat nothing of a token, which PyJWT's own messages do.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+import jwt
+
+from streamlog.access.ports import Claims, TokenRefused
+from streamlog.model.settings.node import NodeConfig
+
+ALGORITHMS: Final = {
+    "RSA": ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
+    "P-256": ("ES256",),
+    "P-384": ("ES384",),
+    "P-521": ("ES512",),
+    "Ed25519": ("EdDSA",),
+}
+"""By the curve or the type of the key."""
+RSA_BITS: Final = range(2_048, 8_193)
+KEYS_MAX: Final = 100
+LEEWAY_MS: Final = 30_000
+TOKEN_CHARACTERS_MAX: Final = 12_000
+"""With the other headers of a call it fits into the 16 KiB that a listener takes."""
+USER_CHARACTERS_MAX: Final = 250
+SECONDS_MAX: Final = 253_402_300_800
+"""The year 10000."""
+
+_ALLOWED: Final = tuple(name for names in ALGORITHMS.values() for name in names)
+_COMPACT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
+_MALFORMED: Final = (jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError)
+"""What PyJWT raises about JSON of any shape."""
+
+Keys = Mapping[tuple[str | None, str], jwt.PyJWK]
+"""By key id and algorithm."""
+
+
+class UnknownKey(TokenRefused):
+    """The provider may have published it meanwhile."""
+
+
+def json_object(document: bytes) -> dict[str, Any]:
+    """Raises ValueError."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(content := json.loads(document), dict):
+            return content
+    raise ValueError("the answer is not a JSON object")
+
+
+def parse_keys(document: bytes) -> Keys:
+    """The usable keys of a JWK set; others are left out (RFC 7517 §5). Raises ValueError."""
+    listed = json_object(document).get("keys")
+    if not isinstance(listed, list) or len(listed) > KEYS_MAX:
+        raise ValueError(f"the answer is not a JWK set of at most {KEYS_MAX} keys")
+    keys: dict[tuple[str | None, str], jwt.PyJWK] = {}
+    for each in listed:
+        # With "d" the private key is published, and anybody can sign.
+        if not isinstance(each, dict) or each.get("use", "sig") != "sig" or "d" in each:
+            continue
+        with suppress(*_MALFORMED):
+            for algorithm in ALGORITHMS[each.get("crv") or each["kty"]]:
+                if each.get("alg", algorithm) == algorithm:
+                    key = jwt.PyJWK(each, algorithm)
+                    if key.key_type != "RSA" or key.key.key_size in RSA_BITS:
+                        keys[key.key_id, algorithm] = key
+    if len({key_id for key_id, _ in keys}) == 1:  # Tokens need not name the only key.
+        keys |= {(None, algorithm): key for (_, algorithm), key in keys.items()}
+    return keys
+
+
+class JwtVerifier:
+    """By the settings oidc.*; it trusts no key at first."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        self._config = config
+        self.keys: Keys = {}
+
+    def trust(self, keys: Keys) -> None:
+        """These and no others. A key that stays remains the same object, which is what tokens
+        that were verified by it look for."""
+        old = self.keys
+        self.keys = {
+            name: old[name] if name in old and old[name].key == key.key else key
+            for name, key in keys.items()
+        }
+
+    def verify(self, token: str, now_ms: int) -> Claims:
+        """Raises TokenRefused, and nothing else."""
+        name = _key_name(token)
+        if (key := self.keys.get(name)) is None:
+            raise UnknownKey(f"{self._config.oidc_issuer} does not publish the token's key")
+        claims = self._signed_claims(token, key)
+        expires_at_ms = _time_ms(claims, "exp") + LEEWAY_MS
+        if now_ms >= expires_at_ms:
+            raise TokenRefused("the token has expired")
+        if now_ms < max(_time_ms(claims, "nbf"), _time_ms(claims, "iat")) - LEEWAY_MS:
+            raise TokenRefused("the token is not valid yet: compare the clocks")
+        user = _user(claims, self._config.oidc_user_claim)
+        roles = _roles(claims, self._config.oidc_roles_claim)
+        return Claims(user, roles, expires_at_ms, lambda: self.keys.get(name) is key)
+
+    def _signed_claims(self, token: str, key: jwt.PyJWK) -> dict[str, Any]:
+        issuer, audience = self._config.oidc_issuer, self._config.oidc_audience
+        try:
+            return jwt.decode(
+                token,
+                key.key,
+                [key.algorithm_name],
+                issuer=issuer,
+                audience=audience,
+                options={
+                    "require": ["exp", "sub", "aud", "iss"],
+                    # PyJWT would ask this machine's clock.
+                    "verify_exp": False,
+                    "verify_nbf": False,
+                    "verify_iat": False,
+                },
+            )
+        except jwt.InvalidSignatureError:
+            reason = "the token's signature is wrong"
+        except jwt.MissingRequiredClaimError as error:
+            reason = f"the token has no claim {error.claim}"
+        except jwt.InvalidIssuerError:
+            reason = f"the token's issuer is not {issuer} (oidc.issuer)"
+        except jwt.InvalidAudienceError:
+            reason = f"the token's audience is not {audience} (oidc.audience)"
+        except _MALFORMED:
+            reason = "the token's claims are malformed"
+        raise TokenRefused(reason)
+
+
+def _key_name(token: str) -> tuple[str | None, str]:
+    if len(token) <= TOKEN_CHARACTERS_MAX and _COMPACT.fullmatch(token):
+        with suppress(*_MALFORMED):
+            header = jwt.get_unverified_header(token)
+            if header.get("alg") not in _ALLOWED:
+                raise TokenRefused(f"the token's algorithm is not one of {', '.join(_ALLOWED)}")
+            return header.get("kid"), header["alg"]
+    raise TokenRefused(f"the token is not a JWT of at most {TOKEN_CHARACTERS_MAX} characters")
+
+
+def _time_ms(claims: Mapping[str, Any], name: str) -> int:
+    seconds = claims.get(name, 0)
+    if type(seconds) not in {int, float} or not 0 <= seconds < SECONDS_MAX:
+        raise TokenRefused(f"the claim {name} is not a time in seconds")
+    return int(seconds * 1_000)
+
+
+def _claim(claims: Mapping[str, Any], name: str) -> object:
+    """That of this name; else dots lead into objects, as in Keycloak's realm_access.roles."""
+    found: object = claims
+    for part in [name] if name in claims else name.split("."):
+        found = found.get(part) if isinstance(found, dict) else None
+    return found
+
+
+def _user(claims: Mapping[str, Any], name: str) -> str:
+    user = _claim(claims, name)
+    if not (
+        isinstance(user, str)
+        and 0 < len(user) <= USER_CHARACTERS_MAX
+        and user.isprintable()
+        and " " not in user
+    ):
+        raise TokenRefused(
+            f"the claim {name} (oidc.user.claim) is not 1 to {USER_CHARACTERS_MAX} printable"
+            " characters without spaces"
+        )
+    # At many providers users may enter any address.
+    if name == "email" and claims.get("email_verified", True) not in (True, "true"):
+        raise TokenRefused("the provider has not verified the claim email")
+    return user
+
+
+def _roles(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
+    if not name or (found := _claim(claims, name)) is None:
+        return ()
+    roles = found if isinstance(found, list) else [found]
+    if not all(isinstance(role, str) for role in roles):
+        raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
+    return tuple(roles)

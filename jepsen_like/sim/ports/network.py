@@ -67,8 +67,8 @@ class SimNetwork:
         await asyncio.sleep(0)
         return listener
 
-    def connect(self, address: str) -> SimChannel:
-        """A channel; nothing is sent yet."""
+    def connect(self, address: str, node_id: int | None = None) -> SimChannel:
+        """A channel; nothing is sent yet. No simulated node takes the address of another."""
         self._check()
         return SimChannel(self, address)
 

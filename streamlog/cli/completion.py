@@ -40,7 +40,7 @@ def _asked(context: typer.Context, names: Names) -> list[str]:
     given = context.params
     try:
         target = resolve_target(given.get("bootstrap"), given.get("profile"), os.environ)
-        return asyncio.run(_within(target, names))
+        return asyncio.run(_within(target.secured(given, os.environ, ask=False), names))
     except Exception:
         return []
 

@@ -18,7 +18,7 @@ async def topics_of(target: Target) -> list[str]:
     """Every topic of the cluster. Raises ClientError."""
     from streamlog.client import Admin
 
-    async with Admin(target.bootstrap) as admin:
+    async with Admin(**target.connection()) as admin:
         return [topic.name for topic in await admin.list_topics()]
 
 
@@ -26,7 +26,7 @@ async def groups_of(target: Target) -> list[str]:
     """Every consumer group of the cluster. Raises ClientError."""
     from streamlog.client import Admin
 
-    async with Admin(target.bootstrap) as admin:
+    async with Admin(**target.connection()) as admin:
         return [group.name for group in await admin.list_groups()]
 
 

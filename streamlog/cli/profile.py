@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli import profiles
+from streamlog.cli import profiles, security
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.confirm import confirm
@@ -55,9 +55,17 @@ def create(
     replace: Annotated[
         bool, typer.Option("--replace", help="Change it when it exists already.")
     ] = False,
+    ca_file: Annotated[str | None, security.option("ca_file")] = None,
+    tls: Annotated[bool | None, security.option("tls")] = None,
+    cert_file: Annotated[str | None, security.option("cert_file")] = None,
+    key_file: Annotated[str | None, security.option("key_file")] = None,
+    user: Annotated[str | None, security.option("user")] = None,
+    password_file: Annotated[str | None, security.option("password_file")] = None,
+    token_file: Annotated[str | None, security.option("token_file")] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Name a cluster."""
+    """Name a cluster, with the files for its TLS and login."""
+    texts = _checked(security.texts_of(locals()))
     profiles.check_name(name)
     addresses = parse_addresses(bootstrap, "--bootstrap")
     known = profiles.load(_path())
@@ -66,10 +74,26 @@ def create(
             f"the profile {name!r} exists already ({known.bootstraps[name]}); --replace changes it",
             EXIT_USAGE,
         )
-    changed = known.with_profile(name, ",".join(addresses), use=use_it)
+    changed = known.with_profile(name, ",".join(addresses), use=use_it, security=texts)
     profiles.save(_path(), changed)
     current = ", the current profile" if changed.current == name else ""
     say(f"{name} is {changed.bootstraps[name]}{current}", _row(changed, name), output)
+
+
+def _checked(texts: dict[str, str]) -> dict[str, str]:
+    """With absolute paths, if a client can be made of them. Raises CommandFailed."""
+    if not texts:
+        return texts
+    from streamlog.client.connections.credential_files import located
+    from streamlog.client.connections.real_environment import environment_of
+
+    at_hand = {key: text for key, text in texts.items() if key != "user"}
+    try:
+        given = at_hand if security.lacks_password(texts) else texts
+        environment_of("", security.security_of(given, ask=False), None)
+    except ValueError as error:
+        raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from None
+    return {key: str(located(text)) if "_file" in key else text for key, text in texts.items()}
 
 
 def list_profiles(output: OutputOption = Output.TABLE) -> None:
@@ -106,11 +130,13 @@ def show_profile(
     if name is None:
         target = resolve_target(None, None, os.environ)
         row = {"bootstrap": target.bootstrap, "from": target.source}
+        texts = security.merged({}, os.environ, target.of_profile)
     else:
         known = profiles.load(_path())
         known.bootstrap(name)
-        row = _row(known, name)
-    say(table([row]), row, output)
+        row, texts = _row(known, name), dict(known.security.get(name, {}))
+    lines = [table([row]), *(f"{security.flag_of(key)} {text}" for key, text in texts.items())]
+    say("\n".join(lines), row | texts, output)
 
 
 def delete(name: Name, yes: Yes = False, output: OutputOption = Output.TABLE) -> None:
@@ -131,6 +157,7 @@ PROFILE = Group(
         create,
         "streamlog profile create local --bootstrap 127.0.0.1:9092",
         "streamlog profile create prod -b 10.0.0.1:9092,10.0.0.2:9092 --use",
+        "streamlog profile create prod -b 10.0.0.1:9092 --ca-file ca.crt --token-file prod.key",
     ),
     Command("list", list_profiles, "streamlog profile list", "streamlog profile list -o json"),
     Command("use", use, "streamlog profile use prod"),

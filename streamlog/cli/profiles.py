@@ -4,9 +4,11 @@
 
     [profiles.staging]
     bootstrap = "10.0.0.1:9092,10.0.0.2:9092"
+    ca_file = "/etc/streamlog/ca.crt"
+    token_file = "/home/alice/staging.key"
 
 Invariant: the file is whole at any time, whoever kills whom: it is written beside its place, and
-then renamed. Only its owner may read it, because later versions may keep credentials in it.
+then renamed. It names the files of secrets, and holds none.
 """
 
 from __future__ import annotations
@@ -22,7 +24,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.security import MEANINGS
 
+SECURITY_KEYS: Final = tuple(MEANINGS)
 NAME_CHARACTERS_MAX: Final = 64
 _NAME: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTERS_MAX - 1}}}")
 
@@ -37,6 +41,8 @@ class Profiles:
     bootstraps: Mapping[str, str] = field(default_factory=dict)
     """Addresses ("host:port,host:port") by name."""
     current: str | None = None
+    security: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """Of the profiles that have any, by SECURITY_KEYS."""
 
     def bootstrap(self, name: str) -> str:
         """The addresses of a profile. Raises CommandFailed, with the names that are like it."""
@@ -51,10 +57,13 @@ class Profiles:
             hint = "make it with 'streamlog profile create'"
         raise CommandFailed(f"there is no profile {name!r}; {hint}", EXIT_USAGE)
 
-    def with_profile(self, name: str, bootstrap: str, *, use: bool) -> Profiles:
+    def with_profile(
+        self, name: str, bootstrap: str, *, use: bool, security: Mapping[str, str] | None = None
+    ) -> Profiles:
         """With one more, or another value of it; the first one becomes the current one."""
         current = name if use or self.current is None else self.current
-        return Profiles({**self.bootstraps, name: bootstrap}, current)
+        secured = self._security_without(name) | ({name: security} if security else {})
+        return Profiles({**self.bootstraps, name: bootstrap}, current, secured)
 
     def using(self, name: str) -> Profiles:
         """With another current one. Raises CommandFailed."""
@@ -65,7 +74,12 @@ class Profiles:
         """With one less. Raises CommandFailed."""
         self.bootstrap(name)
         rest = {each: value for each, value in self.bootstraps.items() if each != name}
-        return Profiles(rest, None if self.current == name else self.current)
+        return Profiles(
+            rest, None if self.current == name else self.current, self._security_without(name)
+        )
+
+    def _security_without(self, name: str) -> dict[str, Mapping[str, str]]:
+        return {each: value for each, value in self.security.items() if each != name}
 
 
 def check_name(name: str) -> str:
@@ -107,10 +121,13 @@ def load(path: Path) -> Profiles:
         raise CommandFailed(f"{path} is not TOML: {error}", EXIT_USAGE) from error
     profiles = content.get("profiles", {})
     bootstraps: dict[str, str] = {}
+    security: dict[str, dict[str, str]] = {}
     for name, value in profiles.items() if isinstance(profiles, dict) else ():
         bootstraps[name] = _bootstrap_of(path, name, value)
+        if texts := _security_of(path, name, value):
+            security[name] = texts
     current = content.get("current")
-    return Profiles(bootstraps, current if current in bootstraps else None)
+    return Profiles(bootstraps, current if current in bootstraps else None, security)
 
 
 def _bootstrap_of(path: Path, name: str, value: Any) -> str:
@@ -118,6 +135,23 @@ def _bootstrap_of(path: Path, name: str, value: Any) -> str:
     if not isinstance(bootstrap, str):
         raise CommandFailed(f'{path}: the profile {name!r} has no bootstrap = "…"', EXIT_USAGE)
     return bootstrap
+
+
+def _security_of(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, str]:
+    texts = {}
+    for key, value in table.items():
+        where = f"{path}: {key} of the profile {name!r}"
+        if key not in SECURITY_KEYS:
+            if near := get_close_matches(key, SECURITY_KEYS, n=1):
+                raise CommandFailed(f"{where} is unknown; did you mean {near[0]}?", EXIT_USAGE)
+        elif key == "tls":
+            texts[key] = str(value).lower()
+        elif not isinstance(value, str):
+            raise CommandFailed(f"{where} must be a text in quotes", EXIT_USAGE)
+        else:
+            is_path = key.endswith("_file") and not value.startswith("~")
+            texts[key] = str(path.parent / value) if is_path else value
+    return texts
 
 
 def save(path: Path, profiles: Profiles) -> None:
@@ -130,6 +164,7 @@ def save(path: Path, profiles: Profiles) -> None:
             "",
             f"[profiles.{_quoted(name)}]",
             f"bootstrap = {_quoted(profiles.bootstraps[name])}",
+            *(f"{key} = {_quoted(text)}" for key, text in profiles.security.get(name, {}).items()),
         ]
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn, TypeVar
 
 import typer
 
+from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.names import groups_of, hint, topics_of
@@ -46,20 +47,24 @@ _OPTIONS: Final = {
             "--profile",
             metavar="NAME",
             help="Cluster by the name 'streamlog profile' knows. Default: STREAMLOG_PROFILE, else"
-            " the current one.",
+            " the current one. The options of 'streamlog profile create' for TLS and login work here, too.",
             autocompletion=complete_profiles,
         ),
     ],
+    **{key: Annotated[str | None, security.option(key, hidden=True)] for key in security.MEANINGS},
+    "tls": Annotated[bool | None, security.option("tls", hidden=True)],
 }
 
 
 def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
-    """A command's function as typer is to see it: with `--bootstrap` and `--profile` in place of its
+    """A command's function as typer is to see it: with the connection options in place of its
     parameters `target`, the cluster, and `admin`, an administrator of it, which a coroutine takes."""
     parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
 
     def wrapped(**values: Any) -> None:
-        target = resolve_target(values.pop("bootstrap"), values.pop("profile"), os.environ)
+        given = {name: values.pop(name) for name in _OPTIONS}
+        target = resolve_target(given["bootstrap"], given["profile"], os.environ)
+        target = target.secured(given, os.environ, ask=True)
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
         if "target" in parameters:
@@ -118,7 +123,7 @@ def admin_of(target: Target) -> Admin:
     """An administrator of the cluster, with the patience of a command."""
     from streamlog.client import Admin
 
-    return Admin(target.bootstrap, policy=policy())
+    return Admin(**target.connection(), policy=policy())
 
 
 def run(work: Coroutine[Any, Any, ResultT], target: Target, *, reach: bool = True) -> ResultT:
@@ -174,12 +179,12 @@ def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> Res
     except ClientError as error:
         raise _told(error, target) from error
     except ValueError as error:
-        raise CommandFailed(str(error), EXIT_USAGE) from error
+        raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from error
 
 
 def _told(error: ClientError, target: Target) -> CommandFailed:
     """The error, with what to look at where the cluster is at fault."""
-    from streamlog.client import ConnectionLost
+    from streamlog.client import ConnectionLost, TlsFailed
     from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
 
     if error.reason == Reason.LEADER_NOT_AVAILABLE.name:
@@ -188,6 +193,13 @@ def _told(error: ClientError, target: Target) -> CommandFailed:
             " ('streamlog cluster partitions --leaderless' names them, 'streamlog cluster status'"
             " those that are down)"
         )
+    if error.reason == Reason.AUTHENTICATION_REQUIRED.name:
+        return CommandFailed(
+            f"{error.reason}: the cluster at {target.bootstrap} wants a login; give --user and"
+            " --password-file, or --token-file, or a profile that has them"
+        )
+    if isinstance(error, TlsFailed):
+        return CommandFailed(security.with_flags(str(error)))
     if not isinstance(error, ConnectionLost):
         return CommandFailed(str(error))
     if error.code == DEADLINE_EXCEEDED:

@@ -3,17 +3,23 @@
 In falling order: `--bootstrap`, STREAMLOG_BOOTSTRAP, the profile of `--profile` or of
 STREAMLOG_PROFILE, the current profile, 127.0.0.1:9092. An error about an address says where the
 address came from: half of the connections that fail are to a cluster that nobody meant.
+
+The credentials of a profile go to its own addresses only, unless the profile is named.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli import profiles
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.security import merged, security_of
 from streamlog.model.settings.address import PORT_MAX, split_address
+
+if TYPE_CHECKING:
+    from streamlog.client import Security
 
 DEFAULT: Final = "127.0.0.1:9092"
 BOOTSTRAP_VARIABLE: Final = "STREAMLOG_BOOTSTRAP"
@@ -32,6 +38,20 @@ class Target:
     """Who gave the addresses, for people: "--bootstrap", "the profile 'prod'", ..."""
     note: str = ""
     """What was given besides and not used; empty: nothing."""
+    of_profile: Mapping[str, str] = field(default_factory=dict)
+    """What the profile says of TLS and login."""
+    security: Security | None = None
+
+    def secured(
+        self, options: Mapping[str, Any], environment: Mapping[str, str], *, ask: bool
+    ) -> Target:
+        """With its `security`; `ask`: the terminal may be used. Raises CommandFailed."""
+        texts = merged(options, environment, self.of_profile)
+        return replace(self, security=security_of(texts, ask=ask)) if texts else self
+
+    def connection(self) -> dict[str, Any]:
+        """The arguments with which a client gets there."""
+        return {"bootstrap": self.bootstrap, "security": self.security}
 
     @property
     def bootstrap(self) -> str:
@@ -76,7 +96,8 @@ def resolve_target(
         text = variable if bootstrap is None else bootstrap
         source = BOOTSTRAP_VARIABLE if bootstrap is None else "--bootstrap"
         note = f"{source} goes before --profile {profile}" if profile is not None else ""
-        return Target(parse_addresses(text, source), source, note)
+        addresses = parse_addresses(text, source)
+        return Target(addresses, source, note, _security_at(addresses, chosen, environment))
     try:
         path = profiles.profiles_file(environment)
     except CommandFailed:
@@ -86,8 +107,30 @@ def resolve_target(
     known = profiles.load(path)
     if chosen is not None:
         source = f"the profile {chosen!r} ({chooser})"
-        return Target(parse_addresses(known.bootstrap(chosen), source), source)
-    if known.current is not None:
-        source = f"the current profile {known.current!r} ({path})"
-        return Target(parse_addresses(known.bootstrap(known.current), source), source)
-    return Target((DEFAULT,), "the default")
+    elif known.current is not None:
+        chosen, source = known.current, f"the current profile {known.current!r} ({path})"
+    else:
+        of_profile = _security_at((DEFAULT,), None, environment)
+        return Target((DEFAULT,), "the default", of_profile=of_profile)
+    addresses = parse_addresses(known.bootstrap(chosen), source)
+    return Target(addresses, source, of_profile=known.security.get(chosen, {}))
+
+
+def _security_at(
+    addresses: tuple[str, ...], chosen: str | None, environment: Mapping[str, str]
+) -> Mapping[str, str]:
+    """Of the profile that was chosen, else of the current or the only one with these addresses."""
+    try:
+        known = profiles.load(profiles.profiles_file(environment))
+    except CommandFailed:
+        return {}  # who gives addresses needs no profiles
+    fitting = [
+        name
+        for name, own in known.bootstraps.items()
+        if set(addresses) <= set(map(str.strip, own.split(",")))
+    ]
+    if chosen is None and known.current in fitting:
+        chosen = known.current
+    elif chosen is None and len(fitting) == 1:
+        chosen = fitting[0]
+    return known.security.get(chosen or "", {})

@@ -8,6 +8,7 @@ from streamlog.client.connections.offset_lookup import OffsetAtTime
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.consume.starting import PositionReset
 from streamlog.client.errors import (
+    AuthenticationFailed,
     BufferFull,
     ClientClosed,
     ClientError,
@@ -22,11 +23,13 @@ from streamlog.client.errors import (
     NotLeader,
     NotReady,
     OffsetOutOfRange,
+    PermissionDenied,
     PositionUnknown,
     RecordRejected,
     RecordsLost,
     RecordUndecodable,
     SequenceBroken,
+    TlsFailed,
     TopicExists,
     TopicNotLoaded,
     TopicUnknown,
@@ -37,10 +40,12 @@ from streamlog.client.groups.options import MembershipView, OffsetAndMetadata
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
+from streamlog.client.security import Security
 
 if TYPE_CHECKING:
     from streamlog.client.client import Client
     from streamlog.client.groups.worker import Worker
+    from streamlog.client.operate.access import AccessChange, Identity, NewApiKey
     from streamlog.client.operate.admin import (
         Admin,
         ClusterDescription,
@@ -77,9 +82,24 @@ if TYPE_CHECKING:
     )
     from streamlog.client.reading import Reading, ReadingProgress
     from streamlog.client.splits import Split
+    from streamlog.model.access.entries import (
+        AccessDecision,
+        Acl,
+        ApiKey,
+        Operation,
+        Quota,
+        ResourceType,
+        RoleMember,
+        User,
+    )
 
 __all__ = [
+    "AccessChange",
+    "AccessDecision",
+    "Acl",
     "Admin",
+    "ApiKey",
+    "AuthenticationFailed",
     "BufferFull",
     "CallPolicy",
     "Client",
@@ -106,9 +126,11 @@ __all__ = [
     "GroupPhase",
     "GroupRebalance",
     "GroupUnknown",
+    "Identity",
     "MemberPhase",
     "MembershipRefused",
     "MembershipView",
+    "NewApiKey",
     "NodeCondition",
     "NodeDamage",
     "NodeDescription",
@@ -119,12 +141,15 @@ __all__ = [
     "OffsetAndMetadata",
     "OffsetAtTime",
     "OffsetOutOfRange",
+    "Operation",
     "PartitionAssignment",
     "PartitionDescription",
     "PartitionMove",
+    "PermissionDenied",
     "PositionReset",
     "PositionUnknown",
     "Producer",
+    "Quota",
     "Reading",
     "ReadingProgress",
     "RecordMetadata",
@@ -136,27 +161,34 @@ __all__ = [
     "RecoveryNode",
     "ReplicaCopy",
     "ReplicaDescription",
+    "ResourceType",
+    "RoleMember",
+    "Security",
     "SequenceBroken",
     "Split",
+    "TlsFailed",
     "TopicDescription",
     "TopicExists",
     "TopicListing",
     "TopicNotLoaded",
     "TopicPartition",
     "TopicUnknown",
+    "User",
     "VersionNotSupported",
     "Worker",
     "WrongUse",
 ]
 
 _LOADED_LATE: Final = (
-    "groups.worker",
-    "operate.admin",
-    "operate.group_views",
-    "operate.operations",
-    "splits",
-    "reading",
-    "client",
+    "..model.access.entries",
+    ".groups.worker",
+    ".operate.access",
+    ".operate.admin",
+    ".operate.group_views",
+    ".operate.operations",
+    ".splits",
+    ".reading",
+    ".client",
 )
 """Modules that a program with a producer or a consumer does without, and so does a node. They are
 loaded when one of their names is first asked for."""
@@ -166,7 +198,7 @@ if not TYPE_CHECKING:
     def __getattr__(name: str) -> object:
         if name in __all__:
             for module in _LOADED_LATE:
-                found = getattr(import_module(f"{__name__}.{module}"), name, None)
+                found = getattr(import_module(module, __name__), name, None)
                 if found is not None:
                     return globals().setdefault(name, found)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -18,13 +18,14 @@ from weakref import WeakSet
 
 from streamlog.client.arguments import check_range, check_text
 from streamlog.client.connections.cluster_metadata import CallPolicy, call_policy, parse_bootstrap
-from streamlog.client.connections.real_environment import real_environment
+from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.connections.shared_channels import SharedChannels
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.reading import Place, Range, Reading, what_to_read
+from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
 from streamlog.client.transport import Environment
 
@@ -39,6 +40,7 @@ class Client:
         bootstrap: "host:port,host:port" of some nodes; the others are found through them.
         client_id: For the nodes' logs.
         policy: How long calls are tried.
+        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
         environment: Transport, clock and randomness; default: the real ones.
 
     Raises ValueError for a bootstrap that names no node.
@@ -50,9 +52,10 @@ class Client:
         *,
         client_id: str = "",
         policy: CallPolicy | None = None,
+        security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
-        environment = environment or real_environment(client_id)
+        environment = environment_of(client_id, security, environment)
         check_text(client_id=client_id)
         self._channels = SharedChannels(environment.connector)
         self.settings: dict[str, Any] = {

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from streamlog.client.records import TopicPartition
-from streamlog.client.transport import TransportError
+from streamlog.client.transport import NotSent, TlsError, TransportError
 from streamlog.model import status_details
 from streamlog.model.errors import (
     ABORTED,
@@ -66,6 +66,18 @@ class ClientError(Exception):
 
 class ConnectionLost(ClientError):
     """No answer came from a node: it is down, unreachable, or the call was cut."""
+
+
+class TlsFailed(ConnectionLost):
+    """A certificate is not trusted, or one side speaks TLS and the other does not."""
+
+
+class AuthenticationFailed(ClientError):
+    """The client has no credentials, or they are wrong, expired or revoked."""
+
+
+class PermissionDenied(ClientError):
+    """The user may not do this; metadata: principal, operation, resource_type, name."""
 
 
 class VersionNotSupported(ClientError):
@@ -230,6 +242,9 @@ class ClientDefect(ClientError):
 
 _BY_REASON: Mapping[str, type[ClientError]] = {
     Reason.UNSUPPORTED_VERSION.name: VersionNotSupported,
+    Reason.AUTHENTICATION_REQUIRED.name: AuthenticationFailed,
+    Reason.AUTHENTICATION_FAILED.name: AuthenticationFailed,
+    Reason.PERMISSION_DENIED.name: PermissionDenied,
     Reason.UNKNOWN_TOPIC.name: TopicUnknown,
     Reason.UNKNOWN_PARTITION.name: TopicUnknown,
     Reason.TOPIC_EXISTS.name: TopicExists,
@@ -281,11 +296,14 @@ def from_transport(error: TransportError, address: str) -> ClientError:
     Without details the call may or may not have taken effect; the code alone can not tell.
     """
     details = status_details.decode(error.details)
+    sent = not isinstance(error, NotSent)
     if details is None or not details.reason:
         message = f"{address}: {error.message or 'the call failed'}"
         retriable = error.code in _RETRIABLE_CODES or error.code == CANCELLED
         kind = ConnectionLost if retriable else ClientError
-        return kind(message, code=error.code, retriable=retriable, indefinite=True)
+        if isinstance(error, TlsError):
+            kind = TlsFailed
+        return kind(message, code=error.code, retriable=retriable, indefinite=sent)
     known = Reason.__members__.get(details.reason)
     return _BY_REASON.get(details.reason, ClientError)(
         details.message or error.message,
@@ -293,7 +311,7 @@ def from_transport(error: TransportError, address: str) -> ClientError:
         code=details.code or error.code,
         metadata=details.metadata,
         retriable=known.info.retriable if known else error.code in _RETRIABLE_CODES,
-        indefinite=known.info.indefinite if known else True,
+        indefinite=sent and (known is None or known.info.indefinite),
         retry_after_ms=details.retry_after_ms,
     )
 

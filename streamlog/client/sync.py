@@ -212,6 +212,13 @@ class Admin(_Blocking, aio=aio_admin.Admin):
     reset_group_offsets = _waits(aio_admin.Admin.reset_group_offsets)
     delete_group_offsets = _waits(aio_admin.Admin.delete_group_offsets)
     delete_group = _waits(aio_admin.Admin.delete_group)
+    alter_access = _waits(aio_admin.Admin.alter_access)
+    create_user = _waits(aio_admin.Admin.create_user)
+    set_password = _waits(aio_admin.Admin.set_password)
+    create_api_key = _waits(aio_admin.Admin.create_api_key)
+    describe_access = _waits(aio_admin.Admin.describe_access)
+    check_access = _waits(aio_admin.Admin.check_access)
+    who_am_i = _waits(aio_admin.Admin.who_am_i)
 
 
 class Consumer(_Blocking, aio=aio_consumer.Consumer):

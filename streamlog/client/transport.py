@@ -8,8 +8,12 @@ Nothing else of the client starts a thread, reads a clock or draws a random numb
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Final, Protocol
+
+LOGIN: Final = "/streamlog.v1.AccessService/Login"
+"""The one method whose messages are credentials."""
 
 
 class TransportError(Exception):
@@ -22,6 +26,14 @@ class TransportError(Exception):
     def __init__(self, code: int, message: str, details: bytes = b"") -> None:
         self.code, self.message, self.details = code, message, details
         super().__init__(f"status {code}: {message}")
+
+
+class NotSent(TransportError):
+    """The call did not begin, so it had no effect."""
+
+
+class TlsError(NotSent):
+    """Client and node do not agree on TLS."""
 
 
 class ClientStream(Protocol):
@@ -60,6 +72,16 @@ class Channel(Protocol):
         ...
 
 
+class AuthorizingChannel(Channel, Protocol):
+    """What a client with credentials needs: calls take the metadata `authorization`."""
+
+    async def unary(
+        self, method: str, request: bytes, timeout_ms: float, *, authorization: str = ""
+    ) -> bytes: ...
+
+    def stream(self, method: str, *, authorization: str = "") -> ClientStream: ...
+
+
 class Connector(Protocol):
     """Where channels come from."""
 
@@ -81,11 +103,15 @@ class Clock(Protocol):
 
 
 class Random(Protocol):
-    """Randomness for jitter; `random.Random` fits."""
+    """For jitter, and for nonces, salts and API keys: outside of tests, `random.SystemRandom`."""
 
     def random(self) -> float:
         """Uniform in [0, 1)."""
         ...
+
+
+async def _at_once(work: Callable[[], Any]) -> Any:
+    return work()
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +124,12 @@ class Environment:
     waking_clock: Clock | None = None
     """One whose monotonic time goes on while the machine sleeps: sessions end then, too. None: `clock`
     does."""
+    offload: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once
+    """Runs what may block: hashing a password, reading its file, a token function."""
+
+    def random_bytes(self, count: int) -> bytes:
+        """As hard to guess as `random` is."""
+        return bytes(int(self.random.random() * 256) for _ in range(count))
 
     @property
     def session_clock(self) -> Clock:

@@ -48,7 +48,7 @@ class Source:
     async def connect(self) -> AsyncIterator[Client]:
         """A client; an invalid value is told with the command line's ways out."""
         try:
-            async with Client(self._target.bootstrap, policy=policy()) as client:
+            async with Client(**self._target.connection(), policy=policy()) as client:
                 yield client
         except InvalidValue as error:
             raise CommandFailed(

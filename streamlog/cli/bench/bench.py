@@ -105,7 +105,7 @@ def bench_produce(
                     typer.echo(f"note: {topic} exists already", err=True)
         progress = Progress(total=records)
         async with (
-            Producer(target.bootstrap, compression=compression, policy=policy()) as producer,
+            Producer(**target.connection(), compression=compression, policy=policy()) as producer,
             progress,
         ):
             progress.trouble = lambda: producer.last_error
@@ -149,7 +149,7 @@ def bench_consume(
         from streamlog.client import Consumer
 
         progress = Progress(total=records)
-        async with Consumer(target.bootstrap, policy=policy()) as consumer, progress:
+        async with Consumer(**target.connection(), policy=policy()) as consumer, progress:
             limits = Limits(records, seconds)
             first_s, last_s = await consume_load(consumer, topic, progress, limits, follow=follow)
         result = _result(progress, last_s)

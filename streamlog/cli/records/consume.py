@@ -167,7 +167,7 @@ def consume(
 
         async with (
             Consumer(
-                target.bootstrap,
+                **target.connection(),
                 # Who reads a given range must have all of it; who follows goes on.
                 below_start="earliest" if wanted.until is None else "error",
                 on_reset=tell_reset,
@@ -187,7 +187,7 @@ def consume(
         from streamlog.client import Consumer
 
         async with Consumer(
-            target.bootstrap,
+            **target.connection(),
             group=group,
             topics=names,
             pattern=pattern,

@@ -56,7 +56,7 @@ async def last_records_on(target: Target, bounds: Bounds, count: int) -> dict[To
     """As `last_records`, for a command that reads nothing else."""
     from streamlog.client import Consumer
 
-    async with Consumer(target.bootstrap, policy=policy()) as consumer:
+    async with Consumer(**target.connection(), policy=policy()) as consumer:
         return await last_records(consumer, bounds, count)
 
 

@@ -204,7 +204,7 @@ def produce(
         pacer = None if rate is None else Pacer(rate, asyncio.get_running_loop().time)
         async with (
             Producer(
-                target.bootstrap,
+                **target.connection(),
                 compression=compression,
                 delivery_timeout_ms=timeout * 1_000,
                 policy=policy(),

@@ -28,9 +28,17 @@ from streamlog.client.connections.connection import (
     Connections,
     ResponseT,
 )
-from streamlog.client.connections.real_environment import real_environment
-from streamlog.client.errors import ClientError, ConnectionLost, copy_of, from_wire, rejected
+from streamlog.client.connections.real_environment import environment_of
+from streamlog.client.errors import (
+    ClientError,
+    ConnectionLost,
+    TlsFailed,
+    copy_of,
+    from_wire,
+    rejected,
+)
 from streamlog.client.records import TopicPartition
+from streamlog.client.security import Security
 from streamlog.client.transport import Environment
 from streamlog.model.errors import UNAVAILABLE, Reason
 from streamlog.v1.log_service_pb2 import (
@@ -104,11 +112,12 @@ class ClusterMetadata:
         *,
         client_id: str = "",
         policy: CallPolicy | None = None,
+        security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
         self.policy = call_policy(policy)
         self._bootstrap = parse_bootstrap(bootstrap)
-        self.environment = environment or real_environment(client_id)
+        self.environment = environment_of(client_id, security, environment)
         self.connections = Connections(self.environment, client_id)
         self._addresses: dict[int, str] = {}
         self._live: dict[int, None] = {}
@@ -337,13 +346,14 @@ class ClusterMetadata:
 
         A failure that may have taken effect is retried only when the call is idempotent. Then a
         node that says nothing is also left soon for the next one, and given more time each round.
-        Raises the last ClientError.
+        Raises the last ClientError; TlsFailed at once when no node ever answered, and all fail so.
         """
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
         patience = Patience(self.environment, total_ms)
         node_timeout_ms = PATIENCE_MS_FIRST if idempotent else self.policy.request_timeout_ms
+        error: ClientError | None = None
         while True:
-            error: ClientError | None = None
+            only_tls = not self.connections.has_connected
             for connection in self._candidates():
                 remaining_ms = patience.remaining_ms
                 if remaining_ms <= 0:
@@ -358,10 +368,14 @@ class ClusterMetadata:
                 except ClientError as failure:
                     if not failure.retriable or (failure.indefinite and not idempotent):
                         raise
-                    self._unanswered = error = failure
+                    only_tls = only_tls and isinstance(failure, TlsFailed)
+                    self._unanswered = error = _more_telling(failure, error)
                 else:
                     self._unanswered = None
                     return answer
+            if only_tls and isinstance(error, TlsFailed):
+                error.retriable = False
+                raise error
             node_timeout_ms *= 2
             if not await patience.pause(error.retry_after_ms if error else 0):
                 raise error or self._no_answer()
@@ -419,6 +433,15 @@ class ClusterMetadata:
                 node_id=partition.leader_node_id,
                 term=partition.leader_term,
             )
+
+
+def _more_telling(new: ClientError, old: ClientError | None) -> ClientError:
+    """The newer one, unless mere silence would hide what is wrong with certificates or tokens."""
+    if old is None or type(new) is not ConnectionLost:
+        return new
+    if isinstance(old, TlsFailed) or old.reason == Reason.AUTHENTICATION_UNAVAILABLE.name:
+        return copy_of(old, indefinite=old.indefinite or new.indefinite)
+    return new
 
 
 def call_policy(policy: CallPolicy | None) -> CallPolicy:

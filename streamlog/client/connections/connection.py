@@ -164,6 +164,11 @@ class Connections:
             connection = self._by_address[address] = Connection(address, channel, self)
         return connection
 
+    @property
+    def has_connected(self) -> bool:
+        """Some node has answered a handshake."""
+        return bool(self._cluster_id)
+
     def check_cluster(self, cluster_id: str, address: str) -> None:
         """Refuse a node of another cluster than the first one that answered."""
         if not self._cluster_id:

@@ -4,14 +4,17 @@ make their gRPC calls with it.
 Messages pass as they are, so that a batch's payload is not copied through a protobuf object on
 the way. Limits are explicit; a dead peer is noticed by keepalive; reconnecting backs off no
 further than one second, because a leader may come back at any moment; gRPC's own retries are
-off, because the client retries with knowledge of what it retries.
+off, because the client retries with knowledge of what it retries. Tokens go as plain metadata: call
+credentials would cost a thread for each call.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
-from collections.abc import Awaitable
+import re
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
@@ -21,7 +24,15 @@ import grpc
 import grpc.aio
 
 from streamlog.client.connections.process import Forks
-from streamlog.client.transport import Channel, ClientStream, TransportError
+from streamlog.client.connections.tls import Pem, TlsFiles, diagnose
+from streamlog.client.transport import (
+    LOGIN,
+    AuthorizingChannel,
+    ClientStream,
+    TlsError,
+    TransportError,
+)
+from streamlog.model.settings.address import is_loopback
 
 MESSAGE_BYTES_MAX: Final = 80 * 1024 * 1024
 """Largest message taken or sent: a batch of 64 MiB and its headers fit."""
@@ -63,6 +74,10 @@ _LIKELY: Final = {
     "Too many open files": "this process has as many as it may: raise ulimit -n, or share a Client",
 }
 """What is behind words of gRPC when it could not connect."""
+_PERHAPS_TLS: Final = re.compile(
+    "socket closed|reset|broken pipe|handshake|ssl|verif|peer name", re.IGNORECASE
+)
+DIAGNOSIS_KEPT_S: Final = 2.0
 
 AnswerT = TypeVar("AnswerT")
 
@@ -103,24 +118,23 @@ async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
         return TransportError(_CANCELLED, "the call was given up here")
 
 
-def _raised(outcome: AnswerT | TransportError) -> AnswerT:
-    if isinstance(outcome, TransportError):
-        raise outcome
-    return outcome
-
-
 class _GrpcStream:
     """One bidirectional call; None: it could not begin, or the channel was closed."""
 
-    def __init__(self, call: Any | None) -> None:
-        self._call = call
+    def __init__(
+        self, call: Any | None, explained: Callable[[TransportError], Awaitable[TransportError]]
+    ) -> None:
+        self._call, self._explained = call, explained
         self._has_begun = False
 
     async def send(self, message: bytes) -> None:
-        _raised(await _outcome(self._write(message)))
+        if (error := await _outcome(self._write(message))) is not None:
+            raise await self._explained(error)
 
     async def receive(self) -> bytes | None:
-        message = _raised(await _outcome(self._of_call().read()))
+        message = await _outcome(self._of_call().read())
+        if isinstance(message, TransportError):
+            raise await self._explained(message)
         if message is grpc.aio.EOF:
             return None
         assert isinstance(message, bytes)
@@ -180,8 +194,12 @@ async def _wait_to_begin(call: Any) -> None:
 class _GrpcChannel:
     """A gRPC channel; connects when first used, and again after a loss or a fork."""
 
-    def __init__(self, address: str, options: Options) -> None:
-        self._address, self._options = address, options
+    def __init__(self, address: str, options: Options, tls: TlsFiles | None) -> None:
+        self._address, self._options, self._tls = address, options, tls
+        self._is_private = tls is not None or is_loopback(address.rpartition(":")[0].strip("[]"))
+        self._pem = Pem()
+        """That the channel was made with."""
+        self._diagnosis, self._diagnosed_s = "", -math.inf
         self._channel: grpc.aio.Channel | None = None
         self._unary: dict[str, Any] = {}
         self._streams: WeakSet[_GrpcStream] = WeakSet()
@@ -197,20 +215,39 @@ class _GrpcChannel:
         _FORKS.add(self)
 
     def _opened(self) -> grpc.aio.Channel:
-        if self._channel is None:
+        if self._channel is not None:
+            return self._channel
+        if self._tls is None:
             self._channel = grpc.aio.insecure_channel(self._address, options=self._options)
+        else:
+            pem = self._pem = self._tls.pem
+            credentials = grpc.ssl_channel_credentials(pem.ca, pem.key, pem.cert)
+            self._channel = grpc.aio.secure_channel(self._address, credentials, self._options)
         return self._channel
 
-    async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        if self._lost_at_s is not None:
-            await self._renew(self._lost_at_s)
+    def _metadata(self, method: str, authorization: str) -> tuple[tuple[str, str]] | None:
+        if not self._is_private and (authorization or method == LOGIN):
+            raise TlsError(
+                _UNAVAILABLE,
+                "credentials go in clear text to loopback addresses only; give the cluster's CA as"
+                " ca_file, and the address of a TLS listener",
+            )
+        return (("authorization", authorization),) if authorization else None
+
+    async def unary(
+        self, method: str, request: bytes, timeout_ms: float, *, authorization: str = ""
+    ) -> bytes:
+        metadata = self._metadata(method, authorization)
+        await self._renew()
         if self._resumed is not None:
             await self._resumed.wait()
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
         self._asked += 1
         try:
-            outcome = await _outcome(self._method(method)(request, timeout=timeout_ms / 1000))
+            outcome = await _outcome(
+                self._method(method)(request, timeout=timeout_ms / 1000, metadata=metadata)
+            )
         finally:
             self._asked -= 1
             if not self._asked:
@@ -219,13 +256,35 @@ class _GrpcChannel:
             self._lost_at_s = None
         elif outcome.code == _UNAVAILABLE and self._lost_at_s is None:
             self._lost_at_s = self.loop.time()
-        response = _raised(outcome)
-        assert isinstance(response, bytes)
-        return response
+        if isinstance(outcome, TransportError):
+            raise await self._explained(outcome)
+        assert isinstance(outcome, bytes)
+        return outcome
 
-    async def _renew(self, lost_at_s: float) -> None:
-        """Begin with another channel if this one stays without an answer, and nobody uses it."""
-        if self.loop.time() - lost_at_s < RENEW_S or self._asked:
+    async def _explained(self, error: TransportError) -> TransportError:
+        """With its cause, when that lies in TLS."""
+        if not (error.message.startswith(_NOT_CONNECTED) and _PERHAPS_TLS.search(error.message)):
+            return error
+        if self.loop.time() - self._diagnosed_s >= DIAGNOSIS_KEPT_S:
+            self._diagnosed_s = self.loop.time()
+            self._diagnosis = await diagnose(self._address, self._tls)
+        return TlsError(error.code, self._diagnosis) if self._diagnosis else error
+
+    async def _login_failed(self, error: TransportError) -> TransportError:
+        """No unary call is made before a login succeeds, so the channel is renewed here, too."""
+        if error.code == _UNAVAILABLE and not error.details:
+            self._lost_at_s = self._lost_at_s or self.loop.time()
+            await self._renew()
+        return await self._explained(error)
+
+    async def _renew(self) -> None:
+        """Begin with another channel if this one stays without an answer, and nobody uses it; or if
+        its certificates were replaced: then streams end as after a loss."""
+        if self._tls is not None:
+            await self._tls.refresh()
+            if self._tls.pem is not self._pem and not self._asked:
+                await self._end()
+        if self._lost_at_s is None or self.loop.time() - self._lost_at_s < RENEW_S or self._asked:
             return
         if not any(stream.lives for stream in self._streams):
             self._lost_at_s = None
@@ -237,12 +296,14 @@ class _GrpcChannel:
             found = self._unary[name] = self._opened().unary_unary(name)
         return found
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str, *, authorization: str = "") -> ClientStream:
+        metadata = self._metadata(method, authorization)
+        explained = self._login_failed if method == LOGIN else self._explained
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
         if self._resumed is not None:
-            return _GrpcStream(None)
-        stream = _GrpcStream(self._opened().stream_stream(method)())
+            return _GrpcStream(None, explained)
+        stream = _GrpcStream(self._opened().stream_stream(method)(metadata=metadata), explained)
         self._streams.add(stream)
         return stream
 
@@ -284,18 +345,18 @@ class _GrpcChannel:
 
 
 class GrpcConnector:
-    """Channels over gRPC without TLS. Raises WrongUse where it can not work."""
+    """Channels over gRPC. Raises WrongUse where it can not work."""
 
-    def __init__(self, client_id: str = "") -> None:
+    def __init__(self, client_id: str = "", tls: TlsFiles | None = None) -> None:
         """`client_id`: the application's name for itself; nodes find it in the user agent."""
         _FORKS.check()
-        self._options = CHANNEL_OPTIONS
+        self._options, self._tls = CHANNEL_OPTIONS, tls
         if client_id:
             self._options += (("grpc.primary_user_agent", quote(client_id, safe=" ")),)
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> AuthorizingChannel:
         """A channel to host:port; nothing is sent yet."""
-        return _GrpcChannel(address, self._options)
+        return _GrpcChannel(address, self._options, self._tls)
 
 
 _FORKS: Final = Forks()

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import time
+from dataclasses import replace
 
 from streamlog.client.arguments import check_text
+from streamlog.client.connections.shared_channels import SharedChannels
+from streamlog.client.connections.threads import in_thread
+from streamlog.client.connections.tls import TlsFiles
+from streamlog.client.security import Security
 from streamlog.client.transport import Environment
 
 
@@ -32,10 +38,35 @@ class WakingClock(SystemClock):
         return time.clock_gettime(self._SOURCE) * 1000
 
 
-def real_environment(client_id: str = "") -> Environment:
-    """A gRPC transport, the system's clocks and a generator seeded by the system."""
+def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Environment:
+    """A gRPC transport, threads, and the system's clocks and generator."""
     check_text(client_id=client_id)
     # Here, because the simulator needs no gRPC.
     from streamlog.client.connections.grpc_transport import GrpcConnector
 
-    return Environment(GrpcConnector(client_id), SystemClock(), random.Random(), WakingClock())
+    connector = GrpcConnector(client_id, tls)
+    return Environment(connector, SystemClock(), random.SystemRandom(), WakingClock(), in_thread)
+
+
+def environment_of(
+    client_id: str, security: Security | None, environment: Environment | None
+) -> Environment:
+    """What these arguments of a client come to. Raises TypeError, ValueError."""
+    if security is None:
+        if environment is not None:
+            return environment
+        security = Security.from_variables(os.environ)
+    if not isinstance(security, Security):
+        raise TypeError(f"security is of type {type(security).__name__}; give a Security")
+    if environment is None:
+        files = (security.ca_file, security.cert_file, security.key_file)
+        environment = real_environment(client_id, TlsFiles(*files) if security.uses_tls else None)
+    elif isinstance(environment.connector, SharedChannels):
+        raise ValueError("all that a Client makes share its security; give it to the Client")
+    elif security.uses_tls:
+        raise ValueError("security asks for TLS, but the environment brings its own transport")
+    if not (security.user or security.token or security.token_file):
+        return environment
+    from streamlog.client.connections.login import LoginConnector
+
+    return replace(environment, connector=LoginConnector(environment, security))

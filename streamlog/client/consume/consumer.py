@@ -40,6 +40,7 @@ from streamlog.client.groups.options import GroupOptions, OnPartitions, subscrip
 from streamlog.client.home import Home
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
+from streamlog.client.security import Security
 from streamlog.client.transport import Environment
 from streamlog.v1.batch_pb2 import RecordBatch
 
@@ -96,6 +97,7 @@ class Consumer(GroupCalls):
         key_deserializer, value_deserializer: Make keys and values of bytes.
         client_id: For the nodes' logs.
         policy: How long calls are tried.
+        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
         environment: Transport, clock and randomness; default: the real ones.
 
     What many methods take:
@@ -134,6 +136,7 @@ class Consumer(GroupCalls):
         value_deserializer: Deserializer | None = None,
         client_id: str = "",
         policy: CallPolicy | None = None,
+        security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
         fetch_policy = FetchPolicy(
@@ -167,7 +170,11 @@ class Consumer(GroupCalls):
         elif topics or pattern:
             raise ValueError("topics and pattern need a group; without one, assign partitions")
         self._metadata = ClusterMetadata(
-            bootstrap, client_id=client_id, policy=policy, environment=environment
+            bootstrap,
+            client_id=client_id,
+            policy=policy,
+            security=security,
+            environment=environment,
         )
         environment = self._metadata.environment
         self._make_producer = partial(

@@ -20,6 +20,7 @@ from streamlog.v1.group_service_pb2 import FindCoordinatorRequest, FindCoordinat
 GROUP_SERVICE: Final = "/streamlog.v1.GroupService/"
 KNOWN_MAX: Final = 1_000
 """Groups whose coordinators are remembered."""
+_PASSING: Final = (Reason.OVERLOADED.name, Reason.QUOTA_EXCEEDED.name, Reason.SESSION_EXPIRED.name)
 
 
 class CoordinatorCalls:
@@ -104,5 +105,5 @@ def may_help(error: ClientError) -> bool:
     if not error.retriable:
         return False
     return error.code in {UNAVAILABLE, DEADLINE_EXCEEDED} or (
-        isinstance(error, ConnectionLost) or error.reason == Reason.OVERLOADED.name
+        isinstance(error, ConnectionLost) or error.reason in _PASSING
     )

@@ -32,6 +32,7 @@ from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
 from streamlog.client.errors import ClientError, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
+from streamlog.client.operate.access import AccessOperations
 from streamlog.client.operate.group_admin import GroupOperations
 from streamlog.client.operate.operations import (
     ClusterOperations,
@@ -40,6 +41,7 @@ from streamlog.client.operate.operations import (
 )
 from streamlog.client.operate.views import view
 from streamlog.client.records import TopicPartition
+from streamlog.client.security import Security
 from streamlog.client.transport import Environment
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2
@@ -251,13 +253,14 @@ class ClusterDescription:
     """That all nodes know; above `cluster_version`: `raise_cluster_version` may follow."""
 
 
-class Admin(ClusterOperations, GroupOperations):
-    """Administers topics, consumer groups and the cluster; an asynchronous context manager.
+class Admin(ClusterOperations, GroupOperations, AccessOperations):
+    """Administers topics, consumer groups, access and the cluster; an asynchronous context manager.
 
     Args:
         bootstrap: "host:port,host:port" of some nodes; the others are found through them.
         client_id: For the nodes' logs.
         policy: How long calls are tried.
+        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
         environment: Transport, clock and randomness; default: the real ones.
 
     What many methods take:
@@ -285,10 +288,15 @@ class Admin(ClusterOperations, GroupOperations):
         *,
         client_id: str = "",
         policy: CallPolicy | None = None,
+        security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
         self._metadata = ClusterMetadata(
-            bootstrap, client_id=client_id, policy=policy, environment=environment
+            bootstrap,
+            client_id=client_id,
+            policy=policy,
+            security=security,
+            environment=environment,
         )
         self._leaders = LeaderCalls(self._metadata)
         self._lookup = OffsetLookup(self._leaders)
@@ -365,7 +373,6 @@ class Admin(ClusterOperations, GroupOperations):
             config: Settings and their new values.
             unset: Names of settings that shall have their defaults again.
             validate_only: Check it, and change nothing.
-        version: Of the cluster; 0: the newest that all nodes know.
         """
         check_text(name=name)
         answer = await self._metadata.call_any(

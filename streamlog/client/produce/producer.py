@@ -67,6 +67,7 @@ from streamlog.client.produce.topic_writer import (
 )
 from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
+from streamlog.client.security import Security
 from streamlog.client.transport import Environment
 
 IN_FLIGHT_MAX: Final = 5
@@ -104,6 +105,7 @@ class Producer:
         client_id: For the nodes' logs.
         policy: How long the cluster is asked for topics: a record whose topic is not known yet
             fails after its `total_timeout_ms`, or `delivery_timeout_ms` if that is less.
+        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
         environment: Transport, clock and randomness; default: the real ones.
 
     It belongs to the event loop of its first use; see `streamlog.client.sync` for threads and
@@ -134,6 +136,7 @@ class Producer:
         compressor: Compressor | None = None,
         client_id: str = "",
         policy: CallPolicy | None = None,
+        security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
         check_range("linger_ms", linger_ms, 0, 60_000)
@@ -157,7 +160,11 @@ class Producer:
         if compressor is not None and not isinstance(compressor, Compressor):
             raise TypeError(f"compressor is {compressor!r}; give an object with compress, offloads")
         self._metadata = ClusterMetadata(
-            bootstrap, client_id=client_id, policy=policy, environment=environment
+            bootstrap,
+            client_id=client_id,
+            policy=policy,
+            security=security,
+            environment=environment,
         )
         self._environment = environment = self._metadata.environment
         self._home = Home("producer")

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from streamlog.client import Admin, Client, Consumer, Producer, Worker
+from streamlog.client import Admin, Client, Consumer, Producer, ResourceType, Worker
 from tests.fakes.fake_group_source import FakeGroupSource
 from tests.fakes.fake_nodes import TOPIC, FakeCluster
 
@@ -33,11 +33,14 @@ NEEDED: dict[str, Any] = {
     "offsets": {PAIR: 0},
     "partition": PAIR,
     "partitions": [PAIR],
+    "password": "secret",
     "position": "latest",
     "records": [b""],
     "replication_factor": 1,
+    "resource_type": ResourceType.TOPIC,
     "times_ms": {PAIR: 0},
     "topic": TOPIC,
+    "user": "alice",
     "value": b"",
 }
 """For arguments without a default."""

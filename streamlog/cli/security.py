@@ -1,0 +1,110 @@
+"""TLS and the login of a command: from its options, else the variables, else the profile."""
+
+from __future__ import annotations
+
+import getpass
+import re
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+
+if TYPE_CHECKING:
+    from streamlog.client import Security
+
+MEANINGS: Final = {
+    "ca_file": "Certificates of the CAs that sign the nodes'; turns TLS on.",
+    "tls": "TLS with the CAs of the system.",
+    "cert_file": "The client's certificate, for a listener that asks for one.",
+    "key_file": "Its key.",
+    "user": "Who logs in with a password.",
+    "password_file": "Holds the password. Default: ask at the terminal.",
+    "token_file": "Holds an API key or a JWT.",
+}
+
+
+def flag_of(key: str) -> str:
+    """The option for an argument of `Security`."""
+    return f"--{key.replace('_', '-')}"
+
+
+def option(key: str, *flags: str, hidden: bool = False) -> Any:
+    """That option, for typer."""
+    metavar = {"tls": None, "user": "NAME"}.get(key, "FILE")
+    flags = flags or (flag_of(key),)
+    return typer.Option(*flags, metavar=metavar, help=MEANINGS[key], hidden=hidden)
+
+
+def texts_of(options: Mapping[str, Any]) -> dict[str, str]:
+    """Those of the options that were given."""
+    given = {key: options[key] for key in MEANINGS if options.get(key) not in (None, False)}
+    return {key: "true" if value is True else value for key, value in given.items()}
+
+
+def merged(
+    options: Mapping[str, Any], environment: Mapping[str, str], profile: Mapping[str, str]
+) -> dict[str, str]:
+    """By the names of `Security`'s arguments. Who names another identity inherits no login."""
+    variables = {key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in MEANINGS}
+    found = dict(profile)
+    for layer in map(texts_of, (variables, options)):
+        other_user = "user" in layer and found.get("user", layer["user"]) != layer["user"]
+        if other_user or layer.keys() & {"token_file", "cert_file"}:
+            found.pop("user", None)
+            found.pop("password_file", None)
+        if layer.keys() & {"user", "password_file", "cert_file"}:
+            found.pop("token_file", None)
+        found |= layer
+    return found
+
+
+def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
+    """`ask`: for a missing password, and pipes are read. Raises CommandFailed, typer.Abort."""
+    from streamlog.client.connections.credential_files import read_secret
+    from streamlog.client.security import Security, arguments_of
+
+    try:
+        given = arguments_of(texts)
+        if ask and lacks_password(texts):
+            given["password"] = ask_password(f"password of {given['user']}", "--password-file")
+        for secret in ("password", "token"):
+            name = f"{secret}_file"
+            if ask and name in given and _is_pipe(given[name]):
+                given[secret] = read_secret(name, Path(given.pop(name)), once=True)
+        return Security(**given)
+    except ValueError as error:
+        raise CommandFailed(with_flags(str(error)), EXIT_USAGE) from None
+
+
+def lacks_password(texts: Mapping[str, str]) -> bool:
+    """It is to be asked for."""
+    return "user" in texts and not texts.keys() & {"password_file", "token_file"}
+
+
+def _is_pipe(file: str) -> bool:
+    try:
+        return Path(file).is_fifo()
+    except OSError:
+        return False
+
+
+def ask_password(what: str, instead: str) -> str:
+    """At the terminal, unseen. Raises CommandFailed without one, typer.Abort."""
+    if not (sys.stdin.isatty() or sys.stderr.isatty()):
+        raise CommandFailed(
+            f"there is no terminal to ask for the {what}; give {instead}", EXIT_USAGE
+        )
+    try:
+        return getpass.getpass(f"{what}: ")
+    except EOFError:
+        raise typer.Abort from None
+
+
+def with_flags(message: str) -> str:
+    """A message of the library, with options in place of its arguments."""
+    arguments = r"(?<!\S)(ca|cert|key|password|token)_file\b"
+    return re.sub(arguments, lambda found: flag_of(found[0]), message)

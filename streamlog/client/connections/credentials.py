@@ -1,0 +1,158 @@
+"""Where bearer tokens come from: a SCRAM exchange with a node, a file, a function. `login` uses them."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from functools import lru_cache, partial
+from inspect import isawaitable
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from streamlog.client.callbacks import log_failure, name_of, own_error
+from streamlog.client.connections.credential_files import LOOK_MS, located, read_secret
+from streamlog.client.security import Security, TokenFunction, checked_password, checked_token
+from streamlog.client.transport import (
+    LOGIN,
+    Channel,
+    ClientStream,
+    Environment,
+    NotSent,
+    TransportError,
+)
+from streamlog.model import status_details
+from streamlog.model.access.scram import ScramClient, ScramFailed, salted_password
+from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
+from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
+
+LOGIN_TIMEOUT_MS: Final = 5_000
+FUNCTION_TIMEOUT_MS: Final = 30_000
+"""A token function is cancelled then, if it is a coroutine; a thread can only be waited for."""
+FUNCTION_PAUSE_MS: Final = 1_000
+"""After it has failed."""
+RENEW_AT: Final = 0.8
+"""Of a session's lifetime."""
+NONCE_BYTES: Final = 24
+
+Issued = tuple[str, float]
+"""A token, and after how many milliseconds to get the next one."""
+
+
+def refusal(reason: Reason, message: str, retry_after_ms: int = 0) -> NotSent:
+    """As a node would say it."""
+    details = status_details.encode(reason, message, None, retry_after_ms)
+    return NotSent(reason.info.code, message, details)
+
+
+class _Secret:
+    """The password or the token: as it was given, or the last good content of its file."""
+
+    def __init__(
+        self,
+        security: Security,
+        name: str,
+        checked: Callable[[str, object], str],
+        environment: Environment,
+    ) -> None:
+        self._name, self._checked, self._offload = f"{name}_file", checked, environment.offload
+        file = getattr(security, self._name)
+        self._path = located(file) if file else None
+        self._value = self._read() if file else checked(name, getattr(security, name))
+
+    def _read(self) -> str:
+        assert self._path is not None
+        return self._checked(f"{self._name} {self._path}", read_secret(self._name, self._path))
+
+    async def newest(self) -> str:
+        if self._path is not None:
+            with suppress(ValueError):  # it is being replaced
+                self._value = await self._offload(self._read)
+        return self._value
+
+
+class StoredToken:
+    """An API key or a JWT. Raises ValueError for a file that holds none."""
+
+    def __init__(self, security: Security, environment: Environment) -> None:
+        self._secret = _Secret(security, "token", checked_token, environment)
+
+    async def issue(self) -> Issued:
+        """The newest."""
+        return await self._secret.newest(), LOOK_MS
+
+
+class CalledToken:
+    """Tokens of a function of the application."""
+
+    def __init__(self, function: TokenFunction, environment: Environment) -> None:
+        self._function, self._offload = function, environment.offload
+        self._failure = Reason.AUTHENTICATION_FAILED
+        """A function that never worked is taken to be wrong; one that did, to be down for a while."""
+
+    async def issue(self) -> Issued:
+        """Raises NotSent."""
+        name = f"the token function {name_of(self._function)}"
+        try:
+            result = await self._offload(self._function)
+            if isawaitable(result):
+                async with asyncio.timeout(FUNCTION_TIMEOUT_MS / 1_000):
+                    result = await result
+        except BaseException as error:
+            if isinstance(error, asyncio.CancelledError) and own_error(error) is None:
+                raise
+            log_failure(self._function)
+            message = f"{name} raised {type(error).__name__}; the log has the traceback"
+            raise refusal(self._failure, message, FUNCTION_PAUSE_MS) from None
+        try:
+            token = checked_token(f"the result of {name}", result)
+        except (TypeError, ValueError) as error:
+            raise refusal(self._failure, str(error), FUNCTION_PAUSE_MS) from None
+        self._failure = Reason.AUTHENTICATION_UNAVAILABLE
+        return token, math.inf
+
+
+class Password:
+    """Session tokens by SCRAM. Raises ValueError for a file that holds no password."""
+
+    def __init__(self, security: Security, environment: Environment) -> None:
+        self._user, self._mechanism = security.user or "", security.mechanism
+        self._secret = _Secret(security, "password", checked_password, environment)
+        self._environment = environment
+        self._salted = lru_cache(maxsize=1)(partial(salted_password, self._mechanism))
+
+    async def issue(self, channel: Channel, address: str) -> Issued:
+        """Log in at one node. Raises TransportError."""
+        password = await self._secret.newest()
+        stream = channel.stream(LOGIN)
+        try:
+            async with asyncio.timeout(LOGIN_TIMEOUT_MS / 1_000):
+                return await self._exchange(stream, password)
+        except TimeoutError:
+            message = f"the login was not answered within {LOGIN_TIMEOUT_MS} ms"
+            raise NotSent(DEADLINE_EXCEEDED, message) from None
+        except (ScramFailed, DecodeError, ValueError) as error:
+            message = f"{address} did not prove that it is a node of the user's cluster: {error}"
+            raise refusal(Reason.AUTHENTICATION_FAILED, message) from None
+        finally:
+            stream.cancel()
+
+    async def _exchange(self, stream: ClientStream, password: str) -> Issued:
+        world = self._environment
+        scram = ScramClient(self._mechanism, self._user, world.random_bytes(NONCE_BYTES))
+        first = await _step(stream, LoginRequest(mechanism=self._mechanism, message=scram.first))
+        salt, iterations = scram.challenge(first.message)
+        salted = await world.offload(partial(self._salted, password, salt, iterations))
+        final = await _step(stream, LoginRequest(message=scram.final(salted)))
+        scram.verify(final.message)
+        return checked_token("its token", final.session_token), final.lifetime_ms * RENEW_AT
+
+
+async def _step(stream: ClientStream, request: LoginRequest) -> LoginResponse:
+    await stream.send(request.SerializeToString())
+    answer = await stream.receive()
+    if answer is None:
+        raise TransportError(UNAVAILABLE, "the node ended the login")
+    return LoginResponse.FromString(answer)

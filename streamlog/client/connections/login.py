@@ -1,0 +1,222 @@
+"""A layer over any connector that gives each call a bearer token.
+
+A unary call whose token is refused had no effect, and is made once more with a new one. A stream whose
+token is refused ends as after a lost connection: its owner begins again with a handshake, which is a
+unary call, and so either goes on or learns that the credentials are no good.
+
+Invariant: one token is being got at a time, for an address (session tokens) or for all (others).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, cast
+
+from streamlog.client.connections.credentials import (
+    CalledToken,
+    Issued,
+    Password,
+    StoredToken,
+    refusal,
+)
+from streamlog.client.errors import CANCELLED
+from streamlog.client.security import Security
+from streamlog.client.transport import (
+    AuthorizingChannel,
+    Channel,
+    ClientStream,
+    Clock,
+    Environment,
+    NotSent,
+    TransportError,
+)
+from streamlog.model import status_details
+from streamlog.model.errors import DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, Reason
+
+_Attempt = asyncio.Task[str | TransportError]
+"""Gets the value of the metadata `authorization`, or why there is none."""
+_GIVEN_UP: Final = "the call was given up here"
+
+
+class _Bearer:
+    """The token in use, which callers share, as they do the wait for the next one."""
+
+    def __init__(self, issue: Callable[[], Awaitable[Issued]], clock: Clock) -> None:
+        self._issue, self._clock = issue, clock
+        self._attempt: _Attempt | None = None
+        self._renew_at_ms = -math.inf
+        self.channels = 0
+        """That use it, and are not closed."""
+
+    def current(self) -> _Attempt:
+        attempt = self._attempt
+        if attempt is None or (attempt.done() and self._clock.monotonic_ms() >= self._renew_at_ms):
+            attempt = self._attempt = asyncio.get_running_loop().create_task(self._get())
+        return attempt
+
+    async def _get(self) -> str | TransportError:
+        begun_ms = self._clock.monotonic_ms()
+        try:
+            token, for_ms = await self._issue()
+        except TransportError as error:
+            details = status_details.decode(error.details)
+            pause_ms = details.retry_after_ms if details else 0
+            self._renew_at_ms = self._clock.monotonic_ms() + pause_ms
+            return _not_sent(error)
+        self._renew_at_ms = begun_ms + for_ms
+        return f"Bearer {token}"
+
+    def refused(self, attempt: _Attempt) -> None:
+        if attempt is self._attempt:
+            self._renew_at_ms = -math.inf
+
+    async def release(self) -> None:
+        self.channels -= 1
+        if not self.channels and self._attempt is not None and self._attempt.cancel():
+            await asyncio.wait([self._attempt])
+
+
+def _not_sent(error: TransportError) -> NotSent:
+    """A copy, which keeps no frames."""
+    kind = type(error) if isinstance(error, NotSent) else NotSent
+    return kind(error.code, error.message, error.details)
+
+
+def _authorization(attempt: _Attempt) -> str:
+    """Of one that is over. Raises NotSent."""
+    if attempt.cancelled():
+        raise NotSent(CANCELLED, _GIVEN_UP)
+    outcome = attempt.result()
+    if isinstance(outcome, TransportError):
+        raise _not_sent(outcome)
+    return outcome
+
+
+class _Stream:
+    """Begins when the token is there."""
+
+    def __init__(self, channel: AuthorizingChannel, method: str, bearer: _Bearer) -> None:
+        self._channel, self._method, self._bearer = channel, method, bearer
+        self._attempt = bearer.current()
+        self._cancelled: asyncio.Future[str | TransportError] = (
+            asyncio.get_running_loop().create_future()
+        )
+        self._stream: ClientStream | None = None
+
+    async def _begun(self) -> ClientStream:
+        if not self._attempt.done():
+            await asyncio.wait(
+                [self._attempt, self._cancelled], return_when=asyncio.FIRST_COMPLETED
+            )
+        if self._stream is None:
+            if self._cancelled.done():
+                raise NotSent(CANCELLED, _GIVEN_UP)
+            authorization = _authorization(self._attempt)
+            self._stream = self._channel.stream(self._method, authorization=authorization)
+        return self._stream
+
+    async def send(self, message: bytes) -> None:
+        stream = self._stream or await self._begun()
+        try:
+            await stream.send(message)
+        except TransportError as error:
+            raise self._ended(error) from None
+
+    async def receive(self) -> bytes | None:
+        stream = self._stream or await self._begun()
+        try:
+            return await stream.receive()
+        except TransportError as error:
+            raise self._ended(error) from None
+
+    def _ended(self, error: TransportError) -> TransportError:
+        if error.code != UNAUTHENTICATED:
+            return error
+        self._bearer.refused(self._attempt)
+        return TransportError(UNAVAILABLE, error.message)
+
+    async def done_sending(self) -> None:
+        await (await self._begun()).done_sending()
+
+    def cancel(self) -> None:
+        self._cancelled.cancel()
+        if self._stream is not None:
+            self._stream.cancel()
+
+
+class _Channel:
+    """To one address."""
+
+    def __init__(
+        self, channel: AuthorizingChannel, bearer: _Bearer, clock: Clock, *, has_sessions: bool
+    ) -> None:
+        self._channel, self._bearer, self._clock = channel, bearer, clock
+        self._has_sessions = has_sessions
+        bearer.channels += 1
+
+    async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
+        deadline_ms = self._clock.monotonic_ms() + timeout_ms
+        try:
+            return await self._call(method, request, deadline_ms)
+        except TransportError as error:
+            if error.code != UNAUTHENTICATED or isinstance(error, NotSent):
+                raise
+        try:
+            return await self._call(method, request, deadline_ms)
+        except TransportError as error:
+            details = status_details.decode(error.details)
+            if self._has_sessions or not details or details.reason != Reason.SESSION_EXPIRED.name:
+                raise
+            message = "the token has expired, and the client has no newer one; give it one"
+            raise refusal(Reason.AUTHENTICATION_FAILED, message) from None
+
+    async def _call(self, method: str, request: bytes, deadline_ms: float) -> bytes:
+        attempt, now_ms = self._bearer.current(), self._clock.monotonic_ms
+        if not attempt.done():
+            await asyncio.wait([attempt], timeout=max(0, deadline_ms - now_ms()) / 1_000)
+        if not attempt.done():
+            if self._has_sessions:
+                raise NotSent(DEADLINE_EXCEEDED, "the login was not answered in time")
+            message = "the token function, or the token_file, has not given a token in time"
+            raise refusal(Reason.AUTHENTICATION_UNAVAILABLE, message)
+        authorization = _authorization(attempt)
+        try:
+            return await self._channel.unary(
+                method, request, max(1, deadline_ms - now_ms()), authorization=authorization
+            )
+        except TransportError as error:
+            if error.code == UNAUTHENTICATED:
+                self._bearer.refused(attempt)
+            raise
+
+    def stream(self, method: str) -> ClientStream:
+        return _Stream(self._channel, method, self._bearer)
+
+    async def close(self) -> None:
+        await self._bearer.release()
+        await self._channel.close()
+
+
+class LoginConnector:
+    """Channels of the environment's connector, logged in. Raises ValueError for a bad file."""
+
+    def __init__(self, environment: Environment, security: Security) -> None:
+        self._connector, self._clock = environment.connector, environment.session_clock
+        self._source: Password | _Bearer
+        if security.user:
+            self._source = Password(security, environment)
+        elif callable(security.token):
+            self._source = _Bearer(CalledToken(security.token, environment).issue, self._clock)
+        else:
+            self._source = _Bearer(StoredToken(security, environment).issue, self._clock)
+
+    def connect(self, address: str) -> Channel:
+        """A channel to host:port; nothing is sent yet."""
+        channel = cast("AuthorizingChannel", self._connector.connect(address))
+        if isinstance(self._source, _Bearer):
+            return _Channel(channel, self._source, self._clock, has_sessions=False)
+        session = _Bearer(partial(self._source.issue, channel, address), self._clock)
+        return _Channel(channel, session, self._clock, has_sessions=True)

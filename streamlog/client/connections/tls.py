@@ -1,0 +1,132 @@
+"""The certificates of a client, kept fresh, and why a TLS handshake fails.
+
+gRPC says little more than "Socket closed", so the cause is found by a second handshake with `ssl`.
+That one carries no data and decides nothing: gRPC alone verifies the nodes that are talked to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, NoReturn
+
+from streamlog.client.connections.credential_files import LOOK_MS, located, read_file
+from streamlog.client.connections.threads import in_thread
+from streamlog.client.security import File
+
+DIAGNOSIS_S: Final = 0.9
+_WRONG_NAME: Final = "use a name that the certificate has, or issue one that has this name"
+_REMEDIES: Final = {
+    9: "compare the clocks",
+    10: "renew it ('streamlog certs renew')",
+    62: _WRONG_NAME,
+    64: _WRONG_NAME,
+}
+"""By OpenSSL's X509_V_ERR numbers."""
+
+
+@dataclass(frozen=True, slots=True)
+class Pem:
+    """What the files held at one time."""
+
+    ca: bytes | None = None
+    cert: bytes | None = None
+    key: bytes | None = field(default=None, repr=False)
+
+
+class TlsFiles:
+    """The last good content of the files. Raises ValueError when they are not good at first."""
+
+    def __init__(
+        self, ca_file: File | None, cert_file: File | None = None, key_file: File | None = None
+    ) -> None:
+        """`ca_file` None: the system's, else those that come with gRPC."""
+        files = (ca_file or ssl.get_default_verify_paths().cafile, cert_file, key_file)
+        self._ca, self._cert, self._key = (located(each) if each else None for each in files)
+        self.pem = self._read()
+        self.context = self._checked(self.pem)
+        self._looked_s = time.monotonic()
+
+    async def refresh(self) -> None:
+        """Read them again if that is due. What is half replaced is left for the next time."""
+        if time.monotonic() - self._looked_s >= LOOK_MS / 1_000:
+            self._looked_s = time.monotonic()
+            await in_thread(self._reload)
+
+    def _reload(self) -> None:
+        with suppress(ValueError):
+            if (pem := self._read()) != self.pem:
+                self.context, self.pem = self._checked(pem), pem
+
+    def _read(self) -> Pem:
+        return Pem(
+            read_file("ca_file", self._ca) if self._ca else None,
+            read_file("cert_file", self._cert) if self._cert else None,
+            read_file("key_file", self._key, secret=True) if self._key else None,
+        )
+
+    def _checked(self, pem: Pem) -> ssl.SSLContext:
+        def encrypted() -> NoReturn:
+            raise ValueError(f"key_file {self._key} is encrypted; decrypt it with 'openssl pkey'")
+
+        context = _context()
+        try:
+            if pem.ca is not None:
+                context.load_verify_locations(cadata=pem.ca.decode("ascii", "ignore"))
+        except (ssl.SSLError, ValueError):
+            raise ValueError(f"ca_file {self._ca} holds no certificates in PEM") from None
+        try:
+            if self._cert:
+                context.load_cert_chain(self._cert, self._key, encrypted)
+        except OSError:
+            raise ValueError(
+                f"cert_file {self._cert} and key_file {self._key} are not a certificate and its key"
+                " in PEM; are they swapped, or of two pairs?"
+            ) from None
+        return context
+
+
+def _context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.set_alpn_protocols(["h2"])
+    return context
+
+
+async def diagnose(address: str, tls: TlsFiles | None) -> str:
+    """What about TLS keeps a client from connecting, and what to do; empty: nothing that is known."""
+    try:
+        async with asyncio.timeout(DIAGNOSIS_S):
+            if await _is_greeted(address, tls.context if tls else _context()):
+                return ""
+    except ssl.SSLCertVerificationError as error:
+        if tls is None:
+            return "it speaks TLS, and the client clear text; give the cluster's CA as ca_file"
+        remedy = _REMEDIES.get(error.verify_code, "give the CA that signed it as ca_file")
+        return f"its certificate is not trusted: {error.verify_message.rstrip('.')}; {remedy}"
+    except ssl.SSLError as error:
+        if tls and error.reason in {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}:
+            return "it speaks clear text, and the client TLS; use the address of a TLS listener"
+        return ""
+    except (OSError, ValueError):
+        return ""
+    if tls and tls.pem.cert:
+        return (
+            "it hung up after the TLS handshake: the client's certificate has expired, or is not of"
+            " a CA in the node's tls.client.ca.file; give another cert_file"
+        )
+    return "it hung up after the TLS handshake: it wants a certificate; give cert_file and key_file"
+
+
+async def _is_greeted(address: str, context: ssl.SSLContext) -> bool:
+    """A server of HTTP/2 speaks first to those that it accepts. Raises OSError of the handshake."""
+    host, _, port = address.rpartition(":")
+    reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)
+    try:
+        return bool(await reader.read(1))
+    except OSError:
+        return False
+    finally:
+        writer.transport.abort()

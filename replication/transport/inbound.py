@@ -197,6 +197,11 @@ class InboundStreams:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from error
         if not parsed.HasField("hello"):
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "the first message must be a Hello")
+        certified, said = stream.call.principal.name, parsed.hello.node_id
+        if certified not in {"", str(said)}:
+            reason = f"node {said} came with the certificate of node {certified}"
+            self._handler.peer_refused(NodeId(int(certified)), reason)
+            raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
         return parsed
 
     def _admit(self, hello: pb.Hello) -> NodeId:

@@ -13,14 +13,18 @@ class PeerEndpointRequest(_message.Message):
     def __init__(self, unreachable_port: _Optional[int] = ...) -> None: ...
 
 class PeerEndpointResponse(_message.Message):
-    __slots__ = ("port", "version", "listener_id")
+    __slots__ = ("port", "version", "listener_id", "tls", "tls_required")
     PORT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     LISTENER_ID_FIELD_NUMBER: _ClassVar[int]
+    TLS_FIELD_NUMBER: _ClassVar[int]
+    TLS_REQUIRED_FIELD_NUMBER: _ClassVar[int]
     port: int
     version: int
     listener_id: int
-    def __init__(self, port: _Optional[int] = ..., version: _Optional[int] = ..., listener_id: _Optional[int] = ...) -> None: ...
+    tls: bool
+    tls_required: bool
+    def __init__(self, port: _Optional[int] = ..., version: _Optional[int] = ..., listener_id: _Optional[int] = ..., tls: bool = ..., tls_required: bool = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_version", "cluster_id_high", "cluster_id_low", "node_id", "directory_id_high", "directory_id_low", "boot_id", "called_member_id", "heard_boot_id", "heard_lsn")

@@ -4,6 +4,7 @@ asks another node."""
 from __future__ import annotations
 
 import asyncio
+from dataclasses import asdict
 from typing import Final, cast
 
 from replication.group import GroupHost, ReplicatedGroup
@@ -49,6 +50,7 @@ class ReplicaService:
         """Replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
         wanted = self._metadata.find_topic(request.topic).topic_id if request.topic else None
         damaged = self._damaged(wanted)
+        security = self._problems.security
         return pb.DescribeReplicasResponse(
             node_id=self._node_id,
             disk_free_bytes=await self._disk.free_bytes(),
@@ -59,6 +61,7 @@ class ReplicaService:
                 pb.NodeProblem(name=name, detail=detail)
                 for name, detail in self._problems.open.items()
             ],
+            security=None if security is None else pb.NodeSecurity(**asdict(security())),
         )
 
     async def _replicas(self, wanted: int | None) -> list[pb.ReplicaDescription]:

@@ -8,10 +8,11 @@ What ends the node does not belong here, nor what is damaged on its disk (`stora
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import StrEnum
 
 from replication.cluster_clock import ClockState, ClusterClock
+from streamlog.model.node_security import NodeSecurity
 
 _LOG = logging.getLogger(__name__)
 
@@ -34,6 +35,9 @@ class NodeProblems:
 
     def __init__(self) -> None:
         self._open: dict[str, str] = {}
+        self.security: Callable[[], NodeSecurity] | None = None
+        """Set by whoever has the certificates. Operators are warned of an open node and of a
+        certificate that expires soon, but neither makes it unready."""
 
     @property
     def open(self) -> Mapping[str, str]:

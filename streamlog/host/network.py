@@ -33,10 +33,14 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.host import grpc_server
 from streamlog.host.grpc_options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX, MESSAGE_SLACK_BYTES
 from streamlog.host.grpc_server import GrpcListener, split_address
-from streamlog.host.peer_client import ENDPOINT, SERVICE, Endpoints, PeerChannel
+from streamlog.host.peer_client import PeerChannel
+from streamlog.host.peer_endpoints import ENDPOINT, SERVICE, Endpoints
 from streamlog.host.peer_frames import VERSION
 from streamlog.host.peer_server import NodeListener
-from streamlog.model.settings.address import CLIENTS
+from streamlog.host.peer_trust import PeerTrust
+from streamlog.host.tls import Certificates
+from streamlog.model.settings.address import CLIENTS, GRPC
+from streamlog.model.settings.node import NodeConfig
 
 PORT_SETTING: Final = "peer.port"
 MISSED_MS: Final = 30_000
@@ -48,22 +52,24 @@ class NodeNetwork:
 
     def __init__(
         self,
+        config: NodeConfig | None = None,
         *,
         message_bytes_max: int = MESSAGE_BYTES_MAX,
-        peer_port: int = 0,
         connections_max: int = CONNECTIONS_MAX,
     ) -> None:
-        """Nothing is bound or connected yet.
+        """Nothing is bound or connected yet. Reads the certificates: raises StreamlogError(INVALID_CONFIG).
 
         Args:
+            config: For peer.port, TLS and the limits before login; None: the defaults.
             message_bytes_max: Largest message either way, 1 byte to 1 GiB.
-            peer_port: TCP port for the other nodes, 0: chosen by the system.
             connections_max: Of clients at a time, at each listener; a further one is closed at once.
         """
         self._message_bytes_max = message_bytes_max
-        self._peer_port = peer_port
+        self._config = config = config or NodeConfig()
         self._connections_max = connections_max
-        self._endpoints = Endpoints()
+        self.certificates = Certificates(config)
+        self.trust = PeerTrust(self.certificates, required=config.peer_tls == "required")
+        self._endpoints = Endpoints(self.certificates, tls_first=config.bind_protocol != GRPC)
         self._missed: tuple[int, float] | None = None
         """The port that another node could not reach, and when it said so, by the loop's clock."""
 
@@ -87,12 +93,18 @@ class NodeNetwork:
     async def _listen_to_clients(
         self, address: str, services: Sequence[Service], name: str
     ) -> GrpcListener:
+        config = self._config
+        protocols = {each.name: each.protocol for each in config.client_listeners}
         return await grpc_server.listen(
             address,
             [service for service in services if not service.nodes_only],
             self._message_bytes_max,
             self._connections_max,
             name,
+            protocol=protocols.get(name, config.bind_protocol),
+            tls=self.certificates.for_listeners,
+            handshake_timeout_ms=config.handshake_timeout_ms,
+            connections_per_address=config.open_connections_per_address,
         )
 
     async def _listen_to_all(
@@ -103,9 +115,14 @@ class NodeNetwork:
         # That for clients first: what the system chooses for the other must not be its port.
         endpoint_service = Service(SERVICE, {ENDPOINT: partial(self._tell, bound)}, {})
         public = await self._listen_to_clients(address, [*services, endpoint_service], CLIENTS)
-        nodes = NodeListener(_streams(services), self._message_bytes_max + MESSAGE_SLACK_BYTES)
+        nodes = NodeListener(
+            _streams(services),
+            self._message_bytes_max + MESSAGE_SLACK_BYTES,
+            self.trust,
+            self._config.handshake_timeout_ms,
+        )
         try:
-            await nodes.bind(split_address(address)[0], self._peer_port)
+            port = await nodes.acceptor.bind(split_address(address)[0], self._config.peer_port)
         except BaseException as error:
             bound.cancel()
             await asyncio.gather(nodes.close(0), public.close(0))
@@ -114,13 +131,17 @@ class NodeNetwork:
                 raise OSError(error.errno, reason, error.filename) from error
             raise
         endpoint = pb.PeerEndpointResponse(
-            port=nodes.port, version=VERSION, listener_id=nodes.listener_id
+            port=port,
+            version=VERSION,
+            listener_id=nodes.listener_id,
+            tls=self.trust.tls is not None,
+            tls_required=self.trust.required,
         )
         bound.set_result(endpoint)
         return NodeAndClientListener(public, nodes, endpoint)
 
-    def connect(self, address: str) -> PeerChannel:
-        return PeerChannel(address, self._message_bytes_max, self._endpoints)
+    def connect(self, address: str, node_id: int | None = None) -> PeerChannel:
+        return PeerChannel(address, self._message_bytes_max, self._endpoints, self.trust, node_id)
 
     async def _tell(
         self, bound: asyncio.Future[pb.PeerEndpointResponse], _: Call, request: bytes
@@ -134,7 +155,9 @@ class NodeNetwork:
         if bound.cancelled():
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
         endpoint = bound.result()
-        if asked.unreachable_port == endpoint.port:
+        # Anybody may say so, and it makes the node unready: only an open node believes it.
+        is_open = not endpoint.tls and self._config.authentication == "off"
+        if is_open and asked.unreachable_port == endpoint.port:
             self._missed = endpoint.port, asyncio.get_running_loop().time()
         return endpoint.SerializeToString()
 

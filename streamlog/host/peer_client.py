@@ -1,26 +1,29 @@
 """How a node calls another one: a TCP connection for each call, to the port that is for nodes.
 
-Which port that is, the address for clients tells (`PeerEndpoint`, the only call of a node there). It
-is asked for again after a connection failed: a node that was started again may have another one.
+Which port that is (`peer_endpoints`) is asked again after a connection failed: a node that was
+started again may have another one.
+
+Invariant: whether a connection has TLS follows from peer.tls and from what the other node offers,
+never from a failure; and with TLS no byte of a call leaves before the other node is known.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
-
-from google.protobuf.message import DecodeError
 
 from replication.errors import invariant
 from replication.ports import CallFailed, ClientStream, StatusCode
 from replication.v1 import peer_service_pb2 as pb
-from streamlog.host.grpc_client import ask
 from streamlog.host.grpc_options import MESSAGE_SLACK_BYTES
 from streamlog.host.grpc_server import split_address
+from streamlog.host.peer_endpoints import Endpoints
 from streamlog.host.peer_frames import (
-    VERSION,
     FrameType,
     MalformedStream,
     MessageTooLarge,
@@ -30,14 +33,11 @@ from streamlog.host.peer_frames import (
     read_server_preface,
 )
 from streamlog.host.peer_protocol import PeerConnection
+from streamlog.host.peer_trust import CertificateRefused, PeerTrust
 from streamlog.host.process import OUT_OF_DESCRIPTORS
+from streamlog.host.tls import PeerTls, reason_of
 
-SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
-ENDPOINT: Final = "PeerEndpoint"
-ENDPOINTS_MAX: Final = 1_000
-"""Remembered; with more, all are asked for again."""
 CONNECT_TIMEOUT_MS: Final = 1_000
-_PORT_MAX: Final = 65_535
 _GIVEN_UP: Final = "the call was given up here"
 
 _LOG = logging.getLogger(__name__)
@@ -48,8 +48,17 @@ class ClientConnection(PeerConnection):
 
     _GONE = "the server has ended the call"
 
-    def __init__(self, address: str, listener_id: int, method: str, message_bytes_max: int) -> None:
+    def __init__(
+        self,
+        address: str,
+        listener_id: int,
+        method: str,
+        message_bytes_max: int,
+        verify: Callable[[ClientConnection, asyncio.BaseTransport], None] | None = None,
+    ) -> None:
+        """`verify`, with TLS: raises CallFailed unless the other end is who it shall be."""
         super().__init__(message_bytes_max)
+        self._verify = verify
         self._address = address
         self._listener_id = listener_id
         self._method = method
@@ -86,16 +95,21 @@ class ClientConnection(PeerConnection):
     def cancel(self) -> None:
         self._discard()
         self._fail(CallFailed(StatusCode.CANCELLED, _GIVEN_UP))
-        if self._transport is not None:
-            self._transport.abort()
+        self.abort()
 
     # -- hooks -------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         assert self._transport is not None
+        try:
+            if self._verify is not None:
+                self._verify(self, transport)
+        except CallFailed as failure:
+            self._fail(failure)
         if self._failure is not None:
-            self._transport.abort()
+            self._discard()
+            self._loop.call_soon(self.abort)
         else:
             self._transport.write(client_preface(self._listener_id, self._method))
 
@@ -110,8 +124,7 @@ class ClientConnection(PeerConnection):
         if failure is not None:
             self._fail(failure)
         self._wake_all()
-        assert self._transport is not None
-        self._transport.close()
+        self.close_soon()
 
     def _malformed(self, error: MalformedStream) -> None:
         _LOG.warning(
@@ -122,12 +135,14 @@ class ClientConnection(PeerConnection):
         code = StatusCode.RESOURCE_EXHAUSTED if too_large else StatusCode.UNAVAILABLE
         self._discarding = True
         self._fail(CallFailed(code, f"{self._address}: {error}"))
-        assert self._transport is not None
-        self._transport.abort()
+        self.abort()
 
     def _lost(self, error: Exception | None) -> None:
         if not self._no_more:
             reason = str(error) if error is not None else "it was closed"
+            if self._verify is not None and self._preface == b"":
+                # In TLS 1.3 a client's handshake is over before its certificate is judged.
+                reason += "; if it refuses this certificate, its log says why (peer_tls_refused)"
             self._fail(
                 CallFailed(
                     StatusCode.UNAVAILABLE, f"the connection to {self._address} broke: {reason}"
@@ -192,51 +207,19 @@ class PeerClientStream:
         raise CallFailed(failure.code, failure.message, failure.details)
 
 
-class Endpoints:
-    """Where nodes take the calls of other nodes; one for all channels of a network."""
-
-    def __init__(self) -> None:
-        self.known: dict[str, pb.PeerEndpointResponse] = {}
-        """By the address for clients."""
-        self._unreachable: dict[str, int] = {}
-        """Ports that no connection led to; the node is told when it is asked next."""
-
-    async def find(self, address: str) -> pb.PeerEndpointResponse:
-        """Ask the node. Raises CallFailed."""
-        request = pb.PeerEndpointRequest(unreachable_port=self._unreachable.pop(address, 0))
-        method = f"/{SERVICE}/{ENDPOINT}"
-        answer = await ask(address, method, request.SerializeToString(), CONNECT_TIMEOUT_MS)
-        try:
-            endpoint = pb.PeerEndpointResponse.FromString(answer)
-        except DecodeError as error:
-            raise CallFailed(StatusCode.UNAVAILABLE, f"{address}: {error}") from error
-        if endpoint.version != VERSION or not 0 < endpoint.port <= _PORT_MAX:
-            raise CallFailed(
-                StatusCode.UNAVAILABLE,
-                f"{address} speaks version {endpoint.version} of the protocol between nodes, on port"
-                f" {endpoint.port}, and this node version {VERSION}: upgrade all nodes to one release",
-            )
-        if len(self.known) >= ENDPOINTS_MAX:
-            self.known.clear()
-        self.known[address] = endpoint
-        return endpoint
-
-    def forget(self, address: str) -> None:
-        """It may be another one by now."""
-        self.known.pop(address, None)
-
-    def unreachable(self, address: str, port: int) -> None:
-        """No connection led there."""
-        if len(self._unreachable) >= ENDPOINTS_MAX:
-            self._unreachable.clear()
-        self._unreachable[address] = port
-
-
 class PeerChannel:
     """`replication.ports.Channel`."""
 
-    def __init__(self, address: str, message_bytes_max: int, endpoints: Endpoints) -> None:
-        self._address = address
+    def __init__(
+        self,
+        address: str,
+        message_bytes_max: int,
+        endpoints: Endpoints,
+        trust: PeerTrust,
+        node_id: int | None,
+    ) -> None:
+        """`node_id`: whose certificate must be there; None: that of any node."""
+        self._address, self._trust, self._node_id = address, trust, node_id
         self._frame_bytes_max = message_bytes_max + MESSAGE_SLACK_BYTES
         self._endpoints = endpoints
         self._streams: dict[PeerClientStream, None] = {}
@@ -293,9 +276,22 @@ class PeerChannel:
         if known is not None:
             with suppress(OSError):  # it may be from before a restart of the node
                 return await self._connect(known, method)
-        endpoint = await self._endpoints.find(self._address)
+        try:
+            endpoint = await self._endpoints.find(self._address, CONNECT_TIMEOUT_MS)
+        except CallFailed:
+            # Strangers who fill its port for clients must not cut it off from the other nodes.
+            last = self._endpoints.last.get(self._address)
+            if known is None and last is not None and last.tls:
+                with suppress(OSError):
+                    connection = await self._connect(last, method)
+                    self._endpoints.known[self._address] = last
+                    return connection
+            raise
         try:
             return await self._connect(endpoint, method)
+        except ssl.SSLError as error:
+            reason = f"its certificate or handshake fails with peer.ca.file: {reason_of(error)}"
+            raise self._endpoints.refused(self._address, reason) from error
         except OSError as error:
             reason = str(error) or "timeout"
             if error.errno not in OUT_OF_DESCRIPTORS:
@@ -311,15 +307,17 @@ class PeerChannel:
             ) from error
 
     async def _connect(self, endpoint: pb.PeerEndpointResponse, method: str) -> ClientConnection:
-        """Raises OSError; then the endpoint is forgotten."""
+        """Raises OSError, CallFailed; then the endpoint is forgotten."""
+        tls = self._tls_for(endpoint)
+        verify = None if tls is None else partial(self._verify, tls)
         host, _ = split_address(self._address)
         connection = ClientConnection(
-            self._address, endpoint.listener_id, method, self._frame_bytes_max
+            self._address, endpoint.listener_id, method, self._frame_bytes_max, verify
         )
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1_000):
                 await asyncio.get_running_loop().create_connection(
-                    lambda: connection, host, endpoint.port
+                    lambda: connection, host, endpoint.port, ssl=None if tls is None else tls.client
                 )
         except BaseException:
             connection.cancel()
@@ -328,6 +326,28 @@ class PeerChannel:
         self._connections[connection] = None
         connection.closed.add_done_callback(lambda _: self._forget(connection))
         return connection
+
+    def _tls_for(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
+        """Raises CallFailed when the two nodes have no way in common."""
+        if self._trust.required and not endpoint.tls:
+            raise self._endpoints.refused(self._address, "peer.tls is off there and required here")
+        if self._trust.tls is None and endpoint.tls_required:
+            raise self._endpoints.refused(self._address, "peer.tls is required there and off here")
+        return self._trust.tls if endpoint.tls else None
+
+    def _verify(
+        self, tls: PeerTls, connection: ClientConnection, transport: asyncio.BaseTransport
+    ) -> None:
+        try:
+            node_id = self._trust.identify(connection, transport, tls)
+            self._trust.check_member(node_id)
+        except CertificateRefused as error:
+            raise self._endpoints.refused(self._address, str(error)) from error
+        if self._node_id not in {None, node_id}:
+            reason = (
+                f"node {self._node_id} was called, and the certificate is that of node {node_id}"
+            )
+            raise self._endpoints.refused(self._address, reason)
 
     def _forget(self, connection: ClientConnection) -> None:
         self._connections.pop(connection, None)

@@ -52,6 +52,9 @@ class PeerConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._message_bytes_max = message_bytes_max
         self._transport: asyncio.Transport | None = None
+        self._host = "unknown"
+        self.peer = "direct:unknown"
+        """The other end, for logs."""
         self._preface: bytes | None = b""
         """What has come of the other end's preface; None: it is whole."""
         self._frames = FrameReader(message_bytes_max)
@@ -72,11 +75,15 @@ class PeerConnection(asyncio.Protocol):
 
     # -- what users call ---------------------------------------------------------------------
 
-    @property
-    def peer(self) -> str:
-        """The other end, for logs."""
-        name = self._transport.get_extra_info("peername") if self._transport else None
-        return f"direct:{name[0]}:{name[1]}" if name else "direct:unknown"
+    def abort(self) -> None:
+        """Close at once, whatever has not left yet."""
+        if self._transport is not None and not self.closed.done():
+            self._transport.abort()
+
+    def close_soon(self) -> None:
+        """Close once what was sent has left, without waiting for the other end."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.close()
 
     async def send(self, message: bytes) -> None:
         """As the ports say; RESOURCE_EXHAUSTED for a message over the limit."""
@@ -131,6 +138,8 @@ class PeerConnection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(UNSENT_BYTES_HIGH, UNSENT_BYTES_LOW)
         _set_options(transport.get_extra_info("socket"))
+        if name := transport.get_extra_info("peername"):
+            self._host, self.peer = name[0], f"direct:{name[0]}:{name[1]}"
 
     def data_received(self, data: bytes) -> None:
         if self._discarding:
@@ -156,8 +165,7 @@ class PeerConnection(asyncio.Protocol):
 
     def eof_received(self) -> None:
         """The other end sends no more bytes, which only the end of the connection means."""
-        assert self._transport is not None
-        self._transport.abort()
+        self._loop.call_soon(self.abort)  # TLS goes on with its shutdown, and fails if it is gone
 
     def pause_writing(self) -> None:
         self._writing_paused = True

@@ -2,6 +2,7 @@
 
 | state | what arrives | ends with |
 |---|---|---|
+| handshake | see `peer_acceptor` | a certificate that names a node, or clear text where that is allowed |
 | preface | its bytes, within a time | a method: serving, or ending when there is none of the name |
 | serving | messages, the half-close | the handler's end: ending; a broken connection: closed |
 | ending | is discarded, so that no reset overtakes the status | the client closing, or a time |
@@ -14,11 +15,10 @@ time, and a line in the log. Nothing is allocated on the word of a length.
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 import secrets
-import socket
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 from replication.ports import (
@@ -29,6 +29,7 @@ from replication.ports import (
     StatusCode,
     StreamHandler,
 )
+from streamlog.host.peer_acceptor import Acceptor
 from streamlog.host.peer_frames import (
     SERVER_PREFACE,
     FrameType,
@@ -38,6 +39,8 @@ from streamlog.host.peer_frames import (
     read_client_preface,
 )
 from streamlog.host.peer_protocol import PeerConnection
+from streamlog.host.peer_trust import FOR_REMOVED_NODES, CertificateRefused, LogLimit, PeerTrust
+from streamlog.host.tls import PeerTls
 
 STREAMS_MAX: Final = 1_000
 """Connections of one listener, those without a preface included; a further one is turned away."""
@@ -47,8 +50,6 @@ LINGER_MS: Final = 5_000
 LISTENER: Final = "nodes"
 _CLOSE_MS: Final = 200
 """How long the status of the calls that a closing listener ends may take to leave."""
-_BACKLOG: Final = 128
-_PORT_ATTEMPTS: Final = 16
 
 _LOG = logging.getLogger(__name__)
 
@@ -58,9 +59,11 @@ class ServerConnection(PeerConnection):
 
     _GONE = "the client is gone"
 
-    def __init__(self, listener: NodeListener) -> None:
+    def __init__(self, listener: NodeListener, tls: PeerTls | None) -> None:
         super().__init__(listener.message_bytes_max)
-        self._listener = listener
+        self._listener, self._tls = listener, tls
+        self._node_id: int | None = None
+        """That its certificate names."""
         self._timer: asyncio.TimerHandle | None = None
         self._ending = False
         self.task: asyncio.Task[None] | None = None
@@ -70,15 +73,23 @@ class ServerConnection(PeerConnection):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
+        if self._tls is not None:
+            try:
+                self._node_id = self._listener.trust.identify(self, transport, self._tls)
+            except CertificateRefused as error:
+                self._listener.acceptor.refused(self._host, str(error))
+                self._discarding = True
+                self._loop.call_soon(self.abort)
+                return
         refusal = self._listener.admit(self)
         if refusal is not None:
             assert self._transport is not None
-            _LOG.warning(
-                "peer_connection_refused", extra={"peer": self.peer, "reason": refusal.message}
-            )
+            if self._listener.log_limit.allows(self._host, refusal.message):
+                told = {"peer": self.peer, "reason": refusal.message}
+                _LOG.warning("peer_connection_refused", extra=told)
             self._ending = self._closed_for_sending = self._discarding = True
             self._transport.write(SERVER_PREFACE + end_frame(refusal))
-            self._transport.close()
+            self._loop.call_soon(self.close_soon)
             return
         self._timer = self._loop.call_later(PREFACE_TIMEOUT_MS / 1_000, self._no_preface)
 
@@ -88,16 +99,6 @@ class ServerConnection(PeerConnection):
             self.abort()
         else:
             self.task.cancel()
-
-    def abort(self) -> None:
-        """Close at once, whatever has not left yet."""
-        if self._transport is not None:
-            self._transport.abort()
-
-    def close_soon(self) -> None:
-        """Close once what was sent has left, without waiting for the client."""
-        if self._transport is not None:
-            self._transport.close()
 
     # -- hooks -------------------------------------------------------------------------------
 
@@ -111,11 +112,19 @@ class ServerConnection(PeerConnection):
         assert self._transport is not None
         self._stop_timer()
         self._transport.write(SERVER_PREFACE)
+        try:
+            if self._node_id is not None and method != FOR_REMOVED_NODES:
+                self._listener.trust.check_member(self._node_id)
+        except CertificateRefused as error:
+            self._listener.acceptor.refused(self._host, str(error))
+            self._end(CallFailed(StatusCode.PERMISSION_DENIED, str(error)))
+            return taken
         handler = self._listener.handlers.get(method)
         if handler is None:
             self._end(CallFailed(StatusCode.UNIMPLEMENTED, f"there is no method {method}"))
         else:
-            self.call = Call(method, Principal(PrincipalKind.NODE), LISTENER, self.peer)
+            caller = Principal(PrincipalKind.NODE, str(self._node_id or ""))
+            self.call = Call(method, caller, LISTENER, self.peer)
             self.task = self._loop.create_task(self._serve(method, handler))
         return taken
 
@@ -126,7 +135,8 @@ class ServerConnection(PeerConnection):
         self._wake_all()
 
     def _malformed(self, error: MalformedStream) -> None:
-        _LOG.warning("peer_stream_malformed", extra={"peer": self.peer, "reason": str(error)})
+        if self._listener.log_limit.allows(self._host, str(error)):
+            _LOG.warning("peer_stream_malformed", extra={"peer": self.peer, "reason": str(error)})
         if isinstance(error, MessageTooLarge):
             # A peer with other settings, not a stranger: it is told.
             failure = CallFailed(StatusCode.RESOURCE_EXHAUSTED, str(error))
@@ -195,16 +205,12 @@ class ServerConnection(PeerConnection):
         if unsent < unsent_before:
             self._linger()
         elif unsent:
-            self._transport.abort()
+            self.abort()
         else:
-            self._transport.close()
+            self.close_soon()
 
     def _no_preface(self) -> None:
-        _LOG.warning(
-            "peer_stream_malformed",
-            extra={"peer": self.peer, "reason": f"no preface within {PREFACE_TIMEOUT_MS} ms"},
-        )
-        self.abort()
+        self._malformed(MalformedStream(f"no preface within {PREFACE_TIMEOUT_MS} ms"))
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -216,38 +222,25 @@ _STOPPING: Final = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
 
 
 class NodeListener:
-    """The bound sockets and their connections."""
+    """The connections that are past their handshake."""
 
-    def __init__(self, handlers: Mapping[str, StreamHandler], message_bytes_max: int) -> None:
+    def __init__(
+        self,
+        handlers: Mapping[str, StreamHandler],
+        message_bytes_max: int,
+        trust: PeerTrust,
+        handshake_timeout_ms: int,
+    ) -> None:
         """`handlers`: by "/package.Service/Method"."""
         self.handlers = handlers
         self.message_bytes_max = message_bytes_max
-        self.port = 0
+        self.trust = trust
+        self.acceptor = Acceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
+        self.log_limit = LogLimit()
         self.listener_id = secrets.randbits(64)
         """Callers give it: a port may belong to another node by the time they come."""
-        self._servers: list[asyncio.Server] = []
         self._connections: dict[ServerConnection, None] = {}
         self._open = True
-
-    async def bind(self, host: str, port: int) -> None:
-        """Listen on every address of the host; port 0: one that the system chooses.
-
-        Raises OSError with errno, reason and host:port.
-        """
-        loop = asyncio.get_running_loop()
-        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        try:
-            sockets = await _bound(host, port)
-        except socket.gaierror as error:
-            raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
-        except OSError as error:
-            raise OSError(error.errno, error.strerror, address) from error
-        self.port = sockets[0].getsockname()[1]
-        for bound in sockets:
-            server = await loop.create_server(
-                lambda: ServerConnection(self), sock=bound, backlog=_BACKLOG
-            )
-            self._servers.append(server)
 
     def admit(self, connection: ServerConnection) -> CallFailed | None:
         """Count a new connection; the reason when there is no room for it."""
@@ -269,8 +262,7 @@ class NodeListener:
     async def close(self, grace_ms: float) -> None:
         """Take no new calls; end those that outlast the grace; returns when all is closed."""
         self._open = False
-        for server in self._servers:
-            server.close()
+        await self.acceptor.close()
         await self._handlers_ended(grace_ms)
         connections = list(self._connections)
         for connection in connections:
@@ -289,41 +281,3 @@ class NodeListener:
         tasks = [c.task for c in self._connections if c.task is not None and not c.task.done()]
         if tasks:
             await asyncio.wait(tasks, timeout=None if timeout_ms is None else timeout_ms / 1_000)
-
-
-async def _bound(host: str, port: int) -> list[socket.socket]:
-    """A socket for each address of the host, all on one port."""
-    found = await asyncio.get_running_loop().getaddrinfo(
-        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )
-    places = list(dict.fromkeys((family, target) for family, _, _, _, target in found))
-    for attempt in range(_PORT_ATTEMPTS):
-        sockets: list[socket.socket] = []
-        try:
-            for family, target in places:
-                chosen = sockets[0].getsockname()[1] if sockets else port
-                sockets.append(_socket(family, (target[0], chosen, *target[2:])))
-            return sockets
-        except OSError as error:
-            for opened in sockets:
-                opened.close()
-            # What the system chose for one address may be taken on another.
-            if port or error.errno != errno.EADDRINUSE or attempt == _PORT_ATTEMPTS - 1:
-                raise
-    raise AssertionError("the last attempt returns or raises")
-
-
-def _socket(family: int, target: tuple[object, ...]) -> socket.socket:
-    bound = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            # As gRPC does: the wildcard of IPv6 stands for IPv4 too.
-            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(target[0] != "::"))
-        bound.setblocking(False)
-        bound.bind(target)
-        bound.listen(_BACKLOG)
-    except BaseException:
-        bound.close()
-        raise
-    return bound

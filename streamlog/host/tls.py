@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from streamlog.host.secret_file import read_file, read_secret_file, unusable
 from streamlog.model.errors import StreamlogError
+from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
 
 if TYPE_CHECKING:
@@ -49,6 +50,11 @@ class KeyPair:
     expires_at_ms: int
     """Of the certificate or of an issuer, whichever comes first; Unix milliseconds."""
     renew_at_ms: int
+
+    @property
+    def is_due(self) -> bool:
+        """It should have been renewed by now."""
+        return time.time() * 1_000 >= self.renew_at_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +90,22 @@ class Certificates:
         self._told: dict[tuple[str, str], tuple[str, float]] = {}
         """By event and setting: what the log last said, and when."""
 
+    def for_listeners(self) -> ListenerTls:
+        """Settings that ask for TLS on a listener have it."""
+        assert self.listener is not None
+        return self.listener
+
+    def describe(self) -> NodeSecurity:
+        """For operators."""
+        held = [each for each in (self.peer, self.listener) if each is not None]
+        return NodeSecurity(
+            self._config.peer_tls,
+            self._config.authentication,
+            {each.name: each.protocol for each in self._config.client_listeners},
+            min((each.expires_at_ms for each in held), default=0),
+            any(each.is_due for each in held),
+        )
+
     def reload_soon(self) -> None:
         """End the pause of `keep_current`."""
         self._told.clear()
@@ -117,7 +139,7 @@ class Certificates:
         if found != held:
             held = found
             _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expires})
-        if time.time() * 1_000 >= held.renew_at_ms and self._is_news("expiring", key, expires):
+        if held.is_due and self._is_news("expiring", key, expires):
             _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expires})
         return held
 

@@ -216,20 +216,43 @@ class ReplicaDescription(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ...) -> None: ...
 
 class DescribeReplicasResponse(_message.Message):
-    __slots__ = ("node_id", "disk_free_bytes", "replicas", "damaged_ranges", "damaged_range_count", "problems")
+    __slots__ = ("node_id", "disk_free_bytes", "replicas", "damaged_ranges", "damaged_range_count", "problems", "security")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_RANGES_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_RANGE_COUNT_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    SECURITY_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     disk_free_bytes: int
     replicas: _containers.RepeatedCompositeFieldContainer[ReplicaDescription]
     damaged_ranges: _containers.RepeatedCompositeFieldContainer[DamagedRange]
     damaged_range_count: int
     problems: _containers.RepeatedCompositeFieldContainer[NodeProblem]
-    def __init__(self, node_id: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaDescription, _Mapping]]] = ..., damaged_ranges: _Optional[_Iterable[_Union[DamagedRange, _Mapping]]] = ..., damaged_range_count: _Optional[int] = ..., problems: _Optional[_Iterable[_Union[NodeProblem, _Mapping]]] = ...) -> None: ...
+    security: NodeSecurity
+    def __init__(self, node_id: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaDescription, _Mapping]]] = ..., damaged_ranges: _Optional[_Iterable[_Union[DamagedRange, _Mapping]]] = ..., damaged_range_count: _Optional[int] = ..., problems: _Optional[_Iterable[_Union[NodeProblem, _Mapping]]] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ...) -> None: ...
+
+class NodeSecurity(_message.Message):
+    __slots__ = ("peer_tls", "authentication", "listeners", "certificate_expires_at_ms", "renewal_due")
+    class ListenersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    PEER_TLS_FIELD_NUMBER: _ClassVar[int]
+    AUTHENTICATION_FIELD_NUMBER: _ClassVar[int]
+    LISTENERS_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RENEWAL_DUE_FIELD_NUMBER: _ClassVar[int]
+    peer_tls: str
+    authentication: str
+    listeners: _containers.ScalarMap[str, str]
+    certificate_expires_at_ms: int
+    renewal_due: bool
+    def __init__(self, peer_tls: _Optional[str] = ..., authentication: _Optional[str] = ..., listeners: _Optional[_Mapping[str, str]] = ..., certificate_expires_at_ms: _Optional[int] = ..., renewal_due: bool = ...) -> None: ...
 
 class NodeProblem(_message.Message):
     __slots__ = ("name", "detail")

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from replication.errors import DirectoryOutdated, ReplicationError
 from replication.ports import CallFailed, Clock, Ports
 from streamlog.cli.failure import CommandFailed
+from streamlog.host.access import access_ports
 from streamlog.host.clock import RealClock
 from streamlog.host.disk import RealDisk
 from streamlog.host.grpc_options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
@@ -26,9 +27,11 @@ from streamlog.host.process import (
     supervisor_listens,
     tell_supervisor,
 )
+from streamlog.host.tls import Certificates
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
 from streamlog.model.settings.node import NodeConfig
+from streamlog.model.settings.security import missing_to_be_closed
 from streamlog.server.connection_watch import ConnectionWatch
 from streamlog.server.node import Node, build_node
 from streamlog.server.operations import Operations, is_ready
@@ -73,22 +76,30 @@ async def _serve(
     connections_max: int,
 ) -> None:
     disk = RealDisk(data_directory)
-    network = NodeNetwork(
-        message_bytes_max=max(MESSAGE_BYTES_MAX, config.message_bytes),
-        peer_port=config.peer_port,
-        connections_max=connections_max // len(config.client_listeners),
-    )
-    # Nonces and keys are drawn from it, too.
-    ports = Ports(clock=RealClock(), disk=disk, network=network, random=random.SystemRandom())
-    node = build_node(config, ports)
-    if reread is not None:
-        on_reload_signal(partial(_reload, node, reread))
     try:
-        async with _operations(node, config, ports.clock):
-            watch = ConnectionWatch(connections_max, node.counters, node.problems)
-            await _run(
-                node, stop, _end_of(node, disk), _watch_connections(node, watch, disk, network)
-            )
+        network = NodeNetwork(
+            config,
+            message_bytes_max=max(MESSAGE_BYTES_MAX, config.message_bytes),
+            connections_max=connections_max // len(config.client_listeners),
+        )
+        certificates = network.certificates
+        # Nonces and keys are drawn from it, too.
+        ports = Ports(clock=RealClock(), disk=disk, network=network, random=random.SystemRandom())
+        async with access_ports(config) as access:
+            node = build_node(config, ports, access)
+            node.problems.security = certificates.describe
+            network.trust.is_removed = partial(_is_removed, node)
+            if reread is not None:
+                on_reload_signal(partial(_reload, node, certificates, reread))
+            async with _operations(node, config, ports.clock, certificates):
+                watch = ConnectionWatch(connections_max, node.counters, node.problems)
+                await _run(
+                    node,
+                    stop,
+                    _end_of(node, disk),
+                    _watch_connections(node, watch, disk, network),
+                    certificates.keep_current(network.trust.review),
+                )
     except DirectoryOutdated:
         raise
     except (OSError, StreamlogError, ReplicationError, IdentityRefused, CallFailed) as error:
@@ -100,8 +111,20 @@ async def _serve(
         await disk.close()
 
 
-def _reload(node: Node, reread: Callable[[], NodeConfig]) -> None:
+def _is_removed(node: Node, node_id: int) -> bool:
+    state = None if node.member is None else node.member.cluster.view.state
+    return state is not None and node_id in state.removed_nodes
+
+
+def _warn_if_open(config: NodeConfig) -> None:
+    if missing := missing_to_be_closed(config):
+        note = "whoever reaches this node may read and change everything; see docs/securing-a-cluster.md"
+        _LOG.warning("node_is_open", extra={"lacks": ", ".join(missing), "note": note})
+
+
+def _reload(node: Node, certificates: Certificates, reread: Callable[[], NodeConfig]) -> None:
     """Take over changed settings, or none when anything is wrong with them."""
+    certificates.reload_soon()
     try:
         change = node.settings.apply(reread())
     except (StreamlogError, CommandFailed) as error:
@@ -113,7 +136,9 @@ def _reload(node: Node, reread: Callable[[], NodeConfig]) -> None:
 
 
 @asynccontextmanager
-async def _operations(node: Node, config: NodeConfig, clock: Clock) -> AsyncIterator[None]:
+async def _operations(
+    node: Node, config: NodeConfig, clock: Clock, certificates: Certificates
+) -> AsyncIterator[None]:
     """Answer operators from before the start to after the stop, if the node shall. Raises OSError
     when the address can not be bound."""
     address = split_address(config.operations_bind)
@@ -122,7 +147,12 @@ async def _operations(node: Node, config: NodeConfig, clock: Clock) -> AsyncIter
         return
     operations = Operations(node, clock, _process_metrics)
     try:
-        server = OperationsServer(address, operations.answer)
+        server = OperationsServer(
+            address,
+            operations.answer,
+            tls=certificates.for_listeners if config.operations_tls else None,
+            handshake_timeout_ms=config.handshake_timeout_ms,
+        )
     except OSError as error:
         raise OSError(
             error.errno, f"{error.strerror} (operations.bind)", config.operations_bind
@@ -162,27 +192,28 @@ async def _run(
     node: Node,
     stop: asyncio.Event,
     end: Coroutine[Any, Any, Exception],
-    watching: Coroutine[Any, Any, None],
+    *watching: Coroutine[Any, Any, None],
 ) -> None:
     """Start, wait for a reason to stop, stop. Raises what made the node fail.
 
-    `end` returns that; `watching` runs all the time.
+    `end` returns that; `watching` run all the time.
     """
     starting = asyncio.ensure_future(node.start())
     stopping = asyncio.ensure_future(stop.wait())
     failing = asyncio.ensure_future(end)
     telling = asyncio.ensure_future(_tell_when_ready(node))
-    watcher = asyncio.ensure_future(watching)
+    watchers = [asyncio.ensure_future(each) for each in watching]
     try:
         await asyncio.wait([starting, stopping, failing], return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
+            _warn_if_open(node.settings.now)
             _LOG.info("node_started", extra={"address": node.address, "listeners": node.addresses})
             await asyncio.wait([stopping, failing], return_when=asyncio.FIRST_COMPLETED)
     finally:
         if not isinstance(node.failure, DirectoryOutdated):
             tell_supervisor("STOPPING=1")
-        waiters = (starting, stopping, failing, telling, watcher)
+        waiters = (starting, stopping, failing, telling, *watchers)
         for waiter in waiters:
             waiter.cancel()
         await asyncio.wait(waiters)

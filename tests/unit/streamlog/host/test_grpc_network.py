@@ -1,7 +1,7 @@
 """The real network keeps the promises of `replication.ports`, over real sockets.
 
-Every test runs as a client, by gRPC, and as another node, on the port for nodes; on the loop that
-nodes have and on asyncio's own.
+Every test runs as a client, by gRPC, and as another node, on the port for nodes, in clear text
+and with TLS; on the loop that nodes have and on asyncio's own.
 """
 
 from __future__ import annotations
@@ -38,10 +38,11 @@ from streamlog.broker.error_mapping import to_call_failed
 from streamlog.client.connections import grpc_transport
 from streamlog.host import peer_client, peer_server
 from streamlog.host.network import NodeNetwork
-from streamlog.host.peer_client import ENDPOINT, SERVICE
+from streamlog.host.peer_endpoints import ENDPOINT, SERVICE
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
 from tests.fakes.grpc_channel import GrpcChannel
+from tests.fakes.node_certificates import shared_config
 
 pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
 
@@ -51,6 +52,8 @@ PATIENCE_S = 60
 PATIENCE_MS = PATIENCE_S * 1_000
 CLIENTS = "test.Clients"
 """The service that tests call as clients."""
+TLS_NODES = "test.TlsNodes"
+"""The one that they call as nodes with certificates."""
 GONE = {StatusCode.CANCELLED, StatusCode.UNAVAILABLE}
 """What a late message meets."""
 
@@ -94,11 +97,17 @@ async def _echo(stream: ServerStream) -> None:
         await stream.send(message)
 
 
+def network_of(name: str, message_bytes_max: int = LIMIT) -> NodeNetwork:
+    """Of a node that serves or calls the service of this name."""
+    config = shared_config(1) if name == TLS_NODES else None
+    return NodeNetwork(config, message_bytes_max=message_bytes_max)
+
+
 def channel_to(address: str, name: str, message_bytes_max: int = LIMIT) -> Channel:
     """As who calls the service of this name."""
     if name == CLIENTS:
         return GrpcChannel(address)
-    return NodeNetwork(message_bytes_max=message_bytes_max).connect(address)
+    return network_of(name, message_bytes_max).connect(address)
 
 
 @asynccontextmanager
@@ -159,7 +168,7 @@ async def serving(recorder: Recorder, name: str) -> AsyncIterator[tuple[Listener
     other = Service(
         "test.Other", {"Reverse": lambda call, request: _reversed(call, b"other" + request)}, {}
     )
-    network: Network = NodeNetwork(message_bytes_max=LIMIT)
+    network: Network = network_of(name)
     listener = await network.listen("127.0.0.1:0", [service, other])
     channel = channel_to(listener.address, name)
     try:
@@ -177,7 +186,7 @@ def event_loop_policy(request: pytest.FixtureRequest) -> asyncio.AbstractEventLo
     return policy
 
 
-@pytest.fixture(params=[CLIENTS, "test.Nodes"], ids=["client", "node"])
+@pytest.fixture(params=[CLIENTS, "test.Nodes", TLS_NODES], ids=["client", "node", "node-tls"])
 def name(request: pytest.FixtureRequest) -> str:
     """Of the service under test."""
     assert isinstance(request.param, str)
@@ -232,7 +241,7 @@ async def test_handlers_are_told_who_calls(name: str) -> None:
         calls.append(stream.call)
 
     service = Service(name, {"Hear": hear}, {"HearStream": hear_stream})
-    listener = await NodeNetwork().listen("127.0.0.1:0", [service])
+    listener = await network_of(name).listen("127.0.0.1:0", [service])
     channel = channel_to(listener.address, name)
     await channel.unary(f"/{name}/Hear", b"", PATIENCE_MS)
     assert await channel.stream(f"/{name}/HearStream").receive() is None
@@ -243,7 +252,7 @@ async def test_handlers_are_told_who_calls(name: str) -> None:
     assert [call.method for call in calls] == [f"/{name}/Hear", f"/{name}/HearStream"]
     for call in calls:
         assert (call.principal, call.listener) == (
-            Principal(kind),
+            Principal(kind, "1" if name == TLS_NODES else ""),
             "clients" if is_client else "nodes",
         )
         assert "127.0.0.1" in call.peer
@@ -459,7 +468,7 @@ async def test_nobody_listens(name: str) -> None:
 async def test_a_server_that_went_away_is_found_again(recorder: Recorder, name: str) -> None:
     """Streams break with UNAVAILABLE, the handlers are cancelled, and the same channel reaches a
     server that comes back on the port."""
-    network = NodeNetwork()
+    network = network_of(name)
     async with serving(recorder, name) as (listener, _):
         channel = channel_to(listener.address, name)
         stream = channel.stream(f"/{name}/Hang")
@@ -487,7 +496,7 @@ async def test_a_server_that_went_away_is_found_again(recorder: Recorder, name: 
 
 async def test_a_port_in_use(name: str) -> None:
     """The second listener gets EADDRINUSE with the address; the first one goes on."""
-    network = NodeNetwork()
+    network = network_of(name)
     service = Service(name, {"Reverse": _reversed}, {})
     listener = await network.listen("127.0.0.1:0", [service])
     for attempt in (network, NodeNetwork()):
@@ -594,7 +603,7 @@ async def test_a_handler_that_ends_early_ends_the_call(name: str) -> None:
         ended.append(repr(await stream.receive()))
 
     handlers: dict[str, Callable[[ServerStream], Awaitable[None]]] = {"One": one}
-    network = NodeNetwork()
+    network = network_of(name)
     listener = await network.listen("127.0.0.1:0", [Service(name, {}, handlers)])
     channel = channel_to(listener.address, name)
     stream = channel.stream(f"/{name}/One")

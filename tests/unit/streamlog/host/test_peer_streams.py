@@ -23,11 +23,13 @@ from streamlog.host import (
     grpc_client,
     grpc_server,
     peer_client,
+    peer_endpoints,
     peer_protocol,
     peer_server,
 )
 from streamlog.host.network import NodeAndClientListener, NodeNetwork
-from streamlog.host.peer_client import SERVICE, ClientConnection, PeerChannel
+from streamlog.host.peer_client import ClientConnection, PeerChannel
+from streamlog.host.peer_endpoints import SERVICE
 from streamlog.host.peer_frames import (
     SERVER_PREFACE,
     VERSION,
@@ -36,6 +38,7 @@ from streamlog.host.peer_frames import (
     end_frame,
     frame_header,
 )
+from streamlog.model.settings.node import NodeConfig
 from tests.fakes.grpc_channel import GrpcChannel
 
 pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
@@ -319,7 +322,7 @@ async def test_a_node_that_moved_is_found_under_its_name(monkeypatch: pytest.Mon
             return await ask(f"{addresses[host]}:{port}", *rest)
 
         monkeypatch.setattr(socket, "getaddrinfo", look)
-        monkeypatch.setattr(peer_client, "ask", ask_there)
+        monkeypatch.setattr(peer_endpoints, "ask", ask_there)
         caller.channel = caller.network.connect(f"node-1.test:{port}")
         assert await caller.works()
         await node.close()
@@ -336,7 +339,7 @@ async def test_the_direct_port_may_be_in_use() -> None:
         taken = other.getsockname()[1]
         service = Node(NodeNetwork()).service()
         with pytest.raises(OSError, match=r"peer\.port") as caught:
-            await NodeNetwork(peer_port=taken).listen("127.0.0.1:0", [service])
+            await NodeNetwork(NodeConfig(peer_port=taken)).listen("127.0.0.1:0", [service])
     assert caught.value.errno == errno.EADDRINUSE
     assert caught.value.filename == f"127.0.0.1:{taken}"
 
@@ -353,7 +356,9 @@ async def test_the_direct_port_is_bound_where_bind_says() -> None:
                 elsewhere.connect(("127.0.0.2", port))
         assert await node.works()
     for _ in range(2):
-        async with running(NodeNetwork(message_bytes_max=LIMIT, peer_port=port)) as node:
+        async with running(
+            NodeNetwork(NodeConfig(peer_port=port), message_bytes_max=LIMIT)
+        ) as node:
             assert node.endpoint.port == port
             assert await node.works()
 

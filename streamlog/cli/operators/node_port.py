@@ -1,0 +1,36 @@
+"""`--node-certs-dir`: the command line calls the port for nodes, as a node.
+
+That needs no login and no metadata, so it works when the controllers or the admin's password are lost.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.client.transport import Channel
+from streamlog.gateway.connector import RemoteChannel
+from streamlog.host.network import NodeNetwork
+from streamlog.host.tls import load_peer_tls
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.node import NodeConfig
+
+
+class NodePortConnector:
+    """`streamlog.client.transport.Connector`."""
+
+    def __init__(self, certs_directory: Path) -> None:
+        """Of the certs.dir of any node of the cluster. Raises CommandFailed."""
+        try:
+            config = NodeConfig(certs_dir=str(certs_directory))
+            self._network = NodeNetwork(replace(config, node_id=load_peer_tls(config).node_id))
+        except StreamlogError as error:
+            raise CommandFailed(
+                f"--node-certs-dir takes the certs.dir of a node, such as certs/node-1: {error.message}",
+                EXIT_USAGE,
+            ) from error
+
+    def connect(self, address: str) -> Channel:
+        """`address`: the node's `bind`, which tells where the other port is."""
+        return RemoteChannel(self._network.connect(address))

@@ -40,6 +40,7 @@ COMMANDS: Final = {
     "node": "operators.commands:NODE",
     "cluster": "operators.commands:CLUSTER",
     "config": "node.config:CONFIG",
+    "certs": "certs.commands:CERTS",
     "profile": "profile:PROFILE",
     "bench": "bench.bench:BENCH",
     "log": "log.commands:LOG",

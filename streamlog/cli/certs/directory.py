@@ -60,6 +60,8 @@ def init(
     """Make the CAs, nodes (hosts by id) and clients that are not there yet; the new folders."""
     with _locked(root, create=True):
         before = list(root.iterdir())
+        for node, hosts in nodes.items():
+            _refuse_other_hosts(root / f"node-{node}", hosts)
         if not (root / "ca").exists():
             if any(root.glob("*.crt")) or _leaves(root):
                 raise _no_cas(root)
@@ -97,8 +99,8 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
     has leaked is revoked."""
     with _locked(root):
         for path, ca in _bundles(root).items():
-            held = read_certificates(path)
-            if len(held) < 2 or not all(each in held for each in _cas(root, ca)):
+            cas = set(_cas(root, ca))
+            if len(cas) < 2 or not cas <= set(read_certificates(path)):
                 raise _out_of_order(f"{path} does not have a new CA yet", "trust")
         for ca in CAS:
             current = root / "ca" / f"{ca}.pem"
@@ -141,6 +143,17 @@ def write_pair(path: Path, pair: CertifiedKey) -> None:
     """NAME.crt, and NAME.key beside it."""
     write(path.with_suffix(".key"), pair.key_pem, PRIVATE)
     write(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC)
+
+
+def _refuse_other_hosts(folder: Path, hosts: Sequence[str]) -> None:
+    if not folder.exists():
+        return
+    names = authority.names_of(read_certificates(folder / "server.crt")[0])
+    if lacking := sorted(set(hosts) - {str(name.value) for name in names}):
+        raise CommandFailed(
+            f"{folder} exists, and is not for {', '.join(lacking)}; remove it to have a new one made",
+            EXIT_USAGE,
+        )
 
 
 def _add(

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import stat
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -36,14 +38,16 @@ def read_key(path: Path) -> PrivateKeyTypes:
 
 
 def write(path: Path, content: bytes, mode: int) -> None:
-    """Create or replace a file atomically. When root replaces one, its owner stays: a node's user
-    must go on reading it. Raises CommandFailed."""
+    """Create or replace a file atomically. Its owner and its group's right to read stay, as far as
+    this user can have it so: a node must go on reading it. Raises CommandFailed."""
     try:
         descriptor, temporary = tempfile.mkstemp(prefix=".new-", dir=path.parent)
         try:
             with os.fdopen(descriptor, "wb") as file:
-                if os.geteuid() == 0 and path.exists():
-                    os.fchown(descriptor, path.stat().st_uid, path.stat().st_gid)
+                with suppress(FileNotFoundError, PermissionError):
+                    old = path.stat()
+                    os.fchown(descriptor, old.st_uid, old.st_gid)
+                    mode |= old.st_mode & stat.S_IRGRP
                 os.fchmod(descriptor, mode)
                 file.write(content)
                 file.flush()

@@ -1,0 +1,183 @@
+"""`streamlog certs init|renew|show`. They work on files, and talk to no cluster."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from datetime import timedelta
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from streamlog.cli.command import Command, Group
+from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
+from streamlog.cli.options import ID_MAX, number_option
+from streamlog.cli.output import Output, OutputOption, say, table
+
+DAYS: Final = 365
+DAYS_MAX: Final = 3_650
+_DNS_NAME: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63}", re.ASCII)
+_COMMON_NAME: Final = re.compile(r"[a-zA-Z0-9._@-]{1,64}")
+
+Directory = Annotated[
+    Path,
+    typer.Argument(metavar="DIR", help="Holds the CAs, and a folder for each node and client."),
+]
+Days = Annotated[int, number_option(high=DAYS_MAX, meaning="For how long certificates are valid.")]
+
+
+class Step(StrEnum):
+    """Of a rotation of the CAs, in order."""
+
+    TRUST = "trust"
+    REISSUE = "reissue"
+    DROP = "drop"
+
+
+def init(
+    root: Directory,
+    nodes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--node",
+            metavar="ID=HOST,...",
+            help="A node, with every name and IP address that it is reached by; may be repeated.",
+        ),
+    ] = None,
+    clients: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--client", metavar="USER", help="A user who logs in by certificate; may be repeated."
+        ),
+    ] = None,
+    days: Days = DAYS,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Make CAs, and certificates for nodes and clients.
+
+    The CAs are valid for ten years. Nothing is overwritten: run it again to add nodes and clients.
+    """
+    from streamlog.cli.certs import directory
+
+    if not nodes and not clients:
+        raise CommandFailed("name at least one --node ID=HOST or --client USER", EXIT_USAGE)
+    for user in clients or ():
+        if not _COMMON_NAME.fullmatch(user):
+            raise CommandFailed(
+                f"--client {user!r} is not 1 to 64 characters of [a-zA-Z0-9._@-]", EXIT_USAGE
+            )
+    made = directory.init(root, _parse_nodes(nodes or []), clients or (), timedelta(days))
+    uses = {
+        "ca": f"the keys of the CAs, for you alone; clients get {root / 'ca.crt'}",
+        "node": "copy it to that node, as its certs.dir",
+        "client": "for --ca-file, --cert-file and --key-file at a grpc-mtls listener",
+    }
+    lines = [f"made {path}: {uses[path.name.partition('-')[0]]}" for path in made]
+    say("\n".join(lines) or "all of them exist already", {"made": list(map(str, made))}, output)
+
+
+def renew(
+    root: Directory,
+    rotate_ca: Annotated[
+        Step | None,
+        typer.Option(
+            help="Replace the CAs, in three steps: trust new ones too, reissue all keys and"
+            " certificates by them, drop the old ones. Hand the files out after each."
+        ),
+    ] = None,
+    days: Days = DAYS,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Renew all certificates, or rotate the CAs.
+
+    Each file is replaced atomically. A renewal keeps keys and names. No node needs a restart.
+    """
+    from streamlog.cli.certs import directory
+
+    match rotate_ca:
+        case None:
+            written, following = directory.renew(root, timedelta(days)), None
+        case Step.TRUST:
+            written, following = directory.trust_new_cas(root), Step.REISSUE
+        case Step.REISSUE:
+            written, following = directory.reissue_by_new_cas(root, timedelta(days)), Step.DROP
+        case Step.DROP:
+            written, following = directory.drop_old_cas(root), None
+    lines = [f"replaced {path}" for path in written]
+    lines.append("Copy the folders to their nodes and clients; a node reads them within 10 s.")
+    if following:
+        lines.append(f"Only when every node and client has read them: --rotate-ca {following}")
+    say("\n".join(lines), {"replaced": list(map(str, written)), "next_step": following}, output)
+
+
+def show(
+    path: Annotated[
+        Path,
+        typer.Argument(
+            metavar="PATH", help="The directory of 'certs init', a folder of it, or a PEM file."
+        ),
+    ],
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Show certificates, and what is wrong with them.
+
+    Exit code 1 when something is wrong, or one is due for renewal.
+    """
+    from streamlog.cli.certs.inspection import inspect
+
+    rows = inspect(path)
+    say(table(rows, [name for name in rows[0] if name != "issuer"]), rows, output)
+    if any(row["problems"].value for row in rows):
+        raise typer.Exit(EXIT_FAILED)
+
+
+def _parse_nodes(texts: list[str]) -> dict[int, list[str]]:
+    nodes: dict[int, list[str]] = {}
+    for text in texts:
+        found = re.fullmatch(r"([0-9]{1,10})=(.+)", text)
+        if found is None or not 1 <= (node := int(found[1])) <= ID_MAX:
+            raise CommandFailed(
+                f"--node {text!r} is not ID=HOST,... with an id of 1 to {ID_MAX}", EXIT_USAGE
+            )
+        if node in nodes:
+            raise CommandFailed(f"--node {node} is given twice", EXIT_USAGE)
+        nodes[node] = [_parse_host(host.strip()) for host in found[2].split(",")]
+    return nodes
+
+
+def _parse_host(host: str) -> str:
+    try:
+        address = ipaddress.ip_address(host.strip("[]"))
+        if not address.is_unspecified:
+            return str(address)
+    except ValueError:
+        if _DNS_NAME.fullmatch(host):
+            return host.lower()
+    raise CommandFailed(
+        f"--node: {host!r} is not a DNS name (in ASCII) or IP address that a node is reached by;"
+        " give the hosts that it advertises, without ports",
+        EXIT_USAGE,
+    )
+
+
+CERTS = Group(
+    "certs",
+    "Certificates for TLS: make, renew, check.",
+    Command(
+        "init",
+        init,
+        "streamlog certs init certs --node 1=one.example.org,10.0.0.1 --node 2=10.0.0.2",
+        "streamlog certs init certs --client admin",
+    ),
+    Command(
+        "renew",
+        renew,
+        "streamlog certs renew certs",
+        "streamlog certs renew certs --rotate-ca trust",
+    ),
+    Command(
+        "show", show, "streamlog certs show certs", "streamlog certs show certs/node-1 -o json"
+    ),
+)

@@ -1,0 +1,96 @@
+"""What certificates say, and what is wrong with them.
+
+A leaf is checked against the key of the same name, and the CA file, that lie beside it.
+"""
+
+from __future__ import annotations
+
+import shlex
+import stat
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from cryptography import x509
+
+from streamlog.cli.certs.authority import issued_by, names_of
+from streamlog.cli.certs.directory import CAS, KINDS
+from streamlog.cli.certs.files import read_certificates, read_key
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.output import Cell, Row
+from streamlog.host.tls import RENEW_BEFORE_MS, RENEW_BEFORE_SHARE
+
+
+def inspect(path: Path) -> list[Row]:
+    """A row for each certificate of a file, or of a directory and its folders; one for all copies
+    of a CA. Raises CommandFailed when there is no file to look at."""
+    if path.is_file():
+        files = {path}
+    else:
+        files = {*path.glob("ca/*.pem"), *path.glob("*.crt"), *path.glob("[!.]*/*.crt")}
+        for folder in (path, *path.glob("[!.]*/")):
+            files |= {folder / f"{stem}.crt" for stem in KINDS if (folder / f"{stem}.key").exists()}
+    if not files:
+        raise CommandFailed(
+            f"there are no certificates (*.crt) in {path}; 'streamlog certs init' makes them",
+            EXIT_USAGE,
+        )
+    rows, seen = [], set()
+    for file in sorted(files):
+        try:
+            chain = read_certificates(file)
+            for certificate in chain:
+                if certificate not in seen or file.stem not in CAS:
+                    problems = list(_of_validity(certificate))
+                    if certificate is chain[0]:
+                        problems += _of_neighbours(file, chain)
+                    rows.append(_row(file, certificate, problems))
+            seen.update(chain)
+        except CommandFailed as failure:
+            rows.append(_row(file, None, [failure.message]))
+    return rows
+
+
+def _row(file: Path, certificate: x509.Certificate | None, problems: list[str]) -> Row:
+    return {
+        "file": str(file),
+        "subject": certificate and certificate.subject.rfc4514_string(),
+        "names": [str(name.value) for name in names_of(certificate)] if certificate else [],
+        "issuer": certificate and certificate.issuer.rfc4514_string(),
+        "expires_at_ms": certificate and int(certificate.not_valid_after_utc.timestamp()) * 1_000,
+        "problems": Cell(problems, "; ".join(problems) or None),
+    }
+
+
+def _of_validity(certificate: x509.Certificate) -> Iterator[str]:
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    now = datetime.now(UTC)
+    if now > end:
+        yield "has expired"
+    elif now < begin:
+        yield "is not valid yet; is the clock right?"
+    elif end - now < min(
+        timedelta(milliseconds=RENEW_BEFORE_MS), (end - begin) / RENEW_BEFORE_SHARE
+    ):
+        yield "expires soon"
+
+
+def _of_neighbours(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
+    kind = KINDS.get(file.stem)
+    key = file if file.match("ca/*.pem") else file.with_suffix(".key")
+    try:
+        if kind or key.exists():
+            if read_key(key).public_key() != chain[0].public_key():
+                yield f"{key.name} is the key of another certificate"
+            if key.stat().st_mode & (stat.S_IROTH | stat.S_IWOTH):
+                yield f"its key is open to all users: chmod 600 {shlex.quote(str(key))}"
+        if kind:
+            cas = read_certificates(file.with_name(f"{kind.ca}.crt"))
+            if not any(issued_by(link, ca) for link in chain for ca in cas):
+                yield f"no CA of {kind.ca}.crt has signed it"
+    except CommandFailed as failure:
+        yield failure.message
+    if file.match("node-*/peer.crt"):
+        uri = f"streamlog:node:{file.parent.name.removeprefix('node-')}"
+        if uri not in [name.value for name in names_of(chain[0])]:
+            yield f"lacks the URI {uri}"

@@ -3,7 +3,8 @@
 Shared by the client and the broker. Decoding trusts nothing: the content size is read from the
 zstd frame's own header and bounded before a byte is decompressed (the decompressor's
 `max_output_size` is only used when a frame does not say its size, so it bounds nothing), the
-window is bounded, one frame and no trailing data is taken.
+window is bounded, one frame and no trailing data is taken. Protobuf makes a hundred bytes of an
+empty record's two, so where a payload may hold millions, they are counted before it is parsed.
 
 Compressors and decompressors are reused and not safe to share between threads: whoever calls
 owns them (`new_compressor`, `new_decompressor`).
@@ -13,7 +14,7 @@ Sources: RFC 8878 (frame header), python-zstandard's documentation of one-shot d
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -34,7 +35,19 @@ ZSTD_LEVEL: Final = 1
 WINDOW_BYTES_MAX: Final = 8 * 1024 * 1024
 COMPRESS_FROM_BYTES: Final = 128
 """Smaller sets are stored as they are: a zstd frame would save nothing worth its time."""
+RECORD_TAG: Final = 0x0A
+"""RecordSet.records."""
+HEADERS_MAX: Final = 255
+"""Of a record."""
 
+_MESSAGE_TAGS: Final = b"\x0a\x8a\x1a\x9a"
+"""Each record and header begins with one of these bytes; a tag may be a padded varint."""
+_UNCOUNTED_MAX: Final = 1 << 19
+"""Records and headers that are parsed without being counted first: some 50 MiB."""
+_WALKED_FROM_BYTES: Final = 256 * 1024
+"""A shorter record's headers are counted by parsing it."""
+_FIXED_BYTES: Final = {1: 8, 5: 4}
+"""By wire type."""
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _FRAME_HEADER_BYTES_MAX: Final = 18
 
@@ -142,9 +155,59 @@ def decode_payload(
     """The records of a payload. Raises MalformedPayload."""
     plain = inflate(payload, codec, uncompressed_bytes, decompressor)
     try:
+        _check_counts(plain)
         return record_pb2.RecordSet.FromString(plain)
     except DecodeError as error:
         raise MalformedPayload(f"the payload is not a RecordSet: {error}") from None
+
+
+def _check_counts(plain: bytes) -> None:
+    """Refuse what would take gigabytes to parse. Ordinary payloads cost no work per record."""
+    if len(plain) <= 2 * _UNCOUNTED_MAX:
+        return
+    if len(plain) - len(plain.translate(None, _MESSAGE_TAGS)) <= _UNCOUNTED_MAX:
+        return
+    for record in _values(plain, RECORDS_PER_BATCH_MAX, "records"):
+        if len(record) >= _WALKED_FROM_BYTES:
+            for _ in _values(record, 2 * HEADERS_MAX, "fields in a record"):
+                pass
+        elif (count := len(record_pb2.Record.FromString(record).headers)) > HEADERS_MAX:
+            raise MalformedPayload(f"a record has {count} headers, at most {HEADERS_MAX}")
+
+
+def _values(message: bytes, count_max: int, what: str) -> Iterator[bytes]:
+    end = 0
+    for _ in range(count_max):
+        _, start, end = read_field(message, end)
+        yield message[start:end]
+        if end >= len(message):
+            return
+    raise MalformedPayload(f"the payload has more than {count_max} {what}")
+
+
+def read_field(content: bytes, position: int) -> tuple[int, int, int]:
+    """Tag of the protobuf field that begins there, and start and end of its value. The end is beyond
+    the content if the field is not all there. Raises MalformedPayload."""
+    tag, start = _varint(content, position)
+    if (wire_type := tag & 7) == 2:
+        length, start = _varint(content, start)
+        return tag, start, start + length
+    if wire_type == 0:
+        return tag, start, _varint(content, start)[1]
+    return tag, start, start + _FIXED_BYTES.get(wire_type, 0)
+
+
+def _varint(content: bytes, position: int) -> tuple[int, int]:
+    value = shift = 0
+    while position < len(content):
+        byte = content[position]
+        value |= (byte & 0x7F) << shift
+        position += 1
+        if byte < 0x80:
+            return value, position
+        if (shift := shift + 7) > 63:
+            raise MalformedPayload("the payload has a varint of more than 10 bytes")
+    return value, len(content) + 1
 
 
 def draft_of_values(

@@ -96,11 +96,12 @@ class BatchValidator:
     def _check_content(self, draft: BatchDraft) -> None:
         codec = draft.format_and_flags >> CODEC_SHIFT & _CODEC_MASK
         try:
-            records = decode_payload(
+            record_set = decode_payload(
                 draft.payload, codec, draft.uncompressed_bytes, self._decompressor
-            ).records
+            )
         except MalformedPayload as error:
             raise StreamlogError(Reason.INVALID_BATCH, str(error)) from error
+        records = record_set.records
         if len(records) != draft.record_count:
             raise _invalid("record_count", draft.record_count, f"{len(records)}, as in the payload")
         first, last = records[0].offset_delta, records[-1].offset_delta
@@ -110,6 +111,10 @@ class BatchValidator:
                 f"records are numbered {first} to {last}, they must be numbered 0 to "
                 f"{draft.last_offset_delta}",
             )
+        # Subscribers get the payload as it is, and would take other fields for the node's own.
+        record_set.ClearField("records")
+        if other_bytes := record_set.ByteSize():
+            raise _invalid("the size of the payload's fields beside records", other_bytes, "0")
 
 
 def _check_flags(flags: int) -> None:

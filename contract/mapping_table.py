@@ -24,7 +24,7 @@ from replication.types import (
     sorted_membership,
 )
 from streamlog.cluster.metadata import records as metadata
-from streamlog.cluster.metadata import stored_topics
+from streamlog.cluster.metadata import stored_access, stored_topics
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Node, Partition, Topic
 from streamlog.groups.findings import Finding
 from streamlog.model.access.entries import AccessDecision, AccessEntry
@@ -161,6 +161,10 @@ BY_HAND: Final[Mapping[str, Mapping[Any, tuple[Callable[..., Any], Callable[...,
             columns.commits_to_proto,
             columns.commits_from_proto,
         ),
-    }
+    },
+    "streamlog/cluster/v1/metadata.proto": {
+        tuple[AccessEntry, ...]: (stored_access.entries_to_proto, stored_access.entries_from_proto),
+        Mapping[str, AccessEntry]: (stored_access.by_key_to_proto, stored_access.by_key_from_proto),
+    },
 }
-"""Collections that the messages of a file have in columns."""
+"""Collections that the messages of a file have in columns, and those of unions."""

@@ -23,5 +23,6 @@ refused, and so is a character that no topic name can have.
 """
 
 from consumer_groups.patterns.matcher import Pattern, compile_pattern
+from consumer_groups.patterns.syntax import literal_prefixes
 
-__all__ = ["Pattern", "compile_pattern"]
+__all__ = ["Pattern", "compile_pattern", "literal_prefixes"]

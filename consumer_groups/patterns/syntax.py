@@ -210,3 +210,21 @@ class _Parser:
             self.at += 1
             return True
         return False
+
+
+def literal_prefixes(text: str) -> list[str]:
+    """Every name that the pattern matches begins with one of these. Raises INVALID_PATTERN."""
+    return _prefixes(parse(text))
+
+
+def _prefixes(node: Node) -> list[str]:
+    if isinstance(node, Choice):
+        return [prefix for branch in node.branches for prefix in _prefixes(branch)]
+    literal = ""
+    for part in node.parts if isinstance(node, Chain) else (node,):
+        if isinstance(part, Chain | Choice):
+            return [literal + prefix for prefix in _prefixes(part)]
+        if isinstance(part, Repeat) or len(part.allowed) != 1:
+            break
+        literal += min(part.allowed)
+    return [literal]

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from replication.ports import Call
 from streamlog.broker.metadata import MetadataService
-from streamlog.broker.page_tokens import decode_token, encode_token
+from streamlog.broker.page_tokens import decode_token, encode_token, page_size
 from streamlog.cluster.cluster import Cluster
-from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.v1 import admin_service_pb2 as pb
@@ -59,16 +59,12 @@ class AdminService:
         await self._cluster.delete_topic(request.name)
         return pb.DeleteTopicResponse()
 
-    async def list_topics(self, request: pb.ListTopicsRequest) -> pb.ListTopicsResponse:
+    async def list_topics(self, call: Call, request: pb.ListTopicsRequest) -> pb.ListTopicsResponse:
         """A page of topics by name (AIP-158)."""
-        if request.page_size > PAGE_SIZE_MAX:
-            raise StreamlogError(
-                Reason.INVALID_REQUEST,
-                f"page_size is {request.page_size}, it must be 0 to {PAGE_SIZE_MAX}",
-            )
-        size = request.page_size or PAGE_SIZE_MAX
+        size = page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListTopics")
-        names = sorted(self._cluster.view.topics(), key=lambda topic: topic.name)
+        seen = (topic for topic in self._cluster.view.topics() if call.permit.allows(topic.name))
+        names = sorted(seen, key=lambda topic: topic.name)
         rest = [topic for topic in names if after is None or topic.name > after]
         page = rest[:size]
         return pb.ListTopicsResponse(

@@ -24,6 +24,7 @@ from replication.ports import (
     UnaryHandler,
 )
 from replication.transport.tasks import TaskOwner
+from streamlog.broker.access_service import AccessService
 from streamlog.broker.admin import AdminService
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.compression import BatchRecoder
@@ -51,7 +52,7 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.validation import BatchValidator
-from streamlog.v1 import admin_service_pb2, group_service_pb2, log_service_pb2
+from streamlog.v1 import access_service_pb2, admin_service_pb2, group_service_pb2, log_service_pb2
 
 _LOG = logging.getLogger(__name__)
 
@@ -77,7 +78,9 @@ class Broker:
         groups: GroupService,
         group_watch: GroupWatch,
         settings: LiveSettings,
+        access: AccessService,
     ) -> None:
+        self._access = access
         self._retention = retention
         self._replicas = replicas
         self._recovery = recovery
@@ -147,7 +150,7 @@ class Broker:
                         admin.AddPartitionsRequest, self._admin.add_partitions
                     ),
                     "DeleteTopic": self._unary(admin.DeleteTopicRequest, self._admin.delete_topic),
-                    "ListTopics": self._unary(admin.ListTopicsRequest, self._admin.list_topics),
+                    "ListTopics": self._called(admin.ListTopicsRequest, self._admin.list_topics),
                     "DescribeTopic": self._unary(
                         admin.DescribeTopicRequest, self._admin.describe_topic
                     ),
@@ -179,19 +182,33 @@ class Broker:
                     "Rebalance": self._unary(admin.RebalanceRequest, self._operations.rebalance),
                     "ForceRecoverPartition": self._called(
                         admin.ForceRecoverPartitionRequest,
-                        lambda call, asked: self._recovery.at(call.listener).partition(asked),
+                        lambda call, asked: self._recovery.for_call(call).partition(asked),
                     ),
                     # Without its majority a node that starts does not get as far as to be open.
                     "ForceRecoverMetadata": self._called(
                         admin.ForceRecoverMetadataRequest,
-                        lambda call, asked: self._recovery.at(call.listener).metadata(asked),
+                        lambda call, asked: self._recovery.for_call(call).metadata(asked),
                         early=True,
                     ),
                 },
                 streams={},
             ),
             self._group_service(),
+            self._access_service(),
         ]
+
+    def _access_service(self) -> Service:
+        pb, access = access_service_pb2, self._access
+        return Service(
+            name="streamlog.v1.AccessService",
+            unary={
+                "WhoAmI": self._called(pb.WhoAmIRequest, access.who_am_i),
+                "DescribeAccess": self._unary(pb.DescribeAccessRequest, access.describe),
+                "AlterAccess": self._called(pb.AlterAccessRequest, access.alter),
+                "CheckAccess": self._unary(pb.CheckAccessRequest, access.check),
+            },
+            streams={"Login": access.login},
+        )
 
     def _group_service(self) -> Service:
         pb, of = group_service_pb2, self._of_groups
@@ -220,23 +237,23 @@ class Broker:
     async def _get_metadata(
         self, call: Call, request: log_service_pb2.GetMetadataRequest
     ) -> log_service_pb2.GetMetadataResponse:
-        return self._metadata.at(call.listener).get_metadata(request)
+        return self._metadata.for_call(call).get_metadata(request)
 
     async def _describe_cluster(
         self, call: Call, _: admin_service_pb2.DescribeClusterRequest
     ) -> admin_service_pb2.DescribeClusterResponse:
-        return self._metadata.at(call.listener).describe_cluster()
+        return self._metadata.for_call(call).describe_cluster()
 
     async def _list_offsets(
         self, call: Call, request: log_service_pb2.ListOffsetsRequest
     ) -> log_service_pb2.ListOffsetsResponse:
-        return await list_offsets(self._partitions.at(call.listener), request)
+        return await list_offsets(self._partitions.for_call(call), request)
 
     async def _trim(
         self, call: Call, request: log_service_pb2.TrimPartitionsRequest
     ) -> log_service_pb2.TrimPartitionsResponse:
         timeout_ms = self._settings.now.request_timeout_ms
-        partitions = self._partitions.at(call.listener)
+        partitions = self._partitions.for_call(call)
         return await trim_partitions(partitions, self._cluster.view, request, timeout_ms)
 
     # Handlers of bytes.
@@ -273,7 +290,7 @@ class Broker:
         method: Callable[[GroupService, RequestT], Awaitable[ResponseT]],
     ) -> UnaryHandler:
         return self._called(
-            kind, lambda call, request: method(self._groups.at(call.listener), request)
+            kind, lambda call, request: method(self._groups.for_call(call), request)
         )
 
     def _sync(self, kind: type[RequestT], handler: Callable[[RequestT], ResponseT]) -> UnaryHandler:
@@ -313,6 +330,7 @@ def build_broker(
     problems: NodeProblems,
     counters: BrokerCounters,
     appended_bytes: Callable[[], int],
+    login: StreamHandler,
 ) -> Broker:
     """Compose the broker of a node; it tells `damage` and `problems`, and counts what it does in `counters`.
     `appended_bytes`: to all logs of the node so far."""
@@ -358,4 +376,5 @@ def build_broker(
             clock,
         ),
         settings,
+        AccessService(cluster, config.authentication, login),
     )

@@ -1,17 +1,20 @@
-"""Services whose answers tell addresses of nodes: those that clients of a listener can reach."""
+"""Services whose answers depend on the caller: they tell the addresses that clients of its listener can
+reach, and only of topics and groups that it may see."""
 
 from __future__ import annotations
 
 from copy import copy
 from typing import Self
 
+from replication.ports import Call, Permit
 from streamlog.model.settings.address import CLIENTS
 
 
 class ByListener:
-    """Of one kind; made for clients of the first listener."""
+    """Of one kind; made for clients of the first listener who may do anything."""
 
     listener = CLIENTS
+    permit = Permit()
 
     def at(self, listener: str) -> Self:
         """The same service, for those who call by this listener."""
@@ -19,4 +22,10 @@ class ByListener:
             return self
         other = copy(self)
         other.listener = listener
+        return other
+
+    def for_call(self, call: Call) -> Self:
+        """The same service, for the listener and with the permit of this call."""
+        other = copy(self)
+        other.listener, other.permit = call.listener, call.permit
         return other

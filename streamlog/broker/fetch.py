@@ -11,8 +11,8 @@ Invariants:
 - What must come from disk is read beside the stream, a few partitions at a time and within a
   budget of the node, so that one partition's history does not hold up what others have in memory.
 - A stream that is behind gives way to appends (`fetch_pace`).
-- A partition whose leader moved, or whose offset is out of range, gets one error and leaves the
-  stream; the others go on.
+- A partition whose leader moved, whose offset is out of range, or that may not be read any more, gets
+  one error and leaves the stream; the others go on.
 - A session holds no timer and runs no code while its partitions are idle, apart from the one that
   ends a wait for `min_bytes`.
 """
@@ -38,6 +38,8 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import log_service_pb2
 
 PARTITIONS_PER_STREAM_MAX = 10_000
+FAILURES_MAX = 4 * PARTITIONS_PER_STREAM_MAX
+"""That a client has not taken."""
 RESPONSE_BYTES_DEFAULT = 1024 * 1024
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 MIN_BYTES_MAX = 64 * 1024 * 1024
@@ -92,7 +94,7 @@ class FetchService:
 
 class _FetchSession:
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
-        self._partitions = service.partitions.at(stream.call.listener)
+        self._partitions = service.partitions.for_call(stream.call)
         self._disk_budget = service.disk_budget
         self._counters = service.counters
         self._stream = stream
@@ -110,6 +112,7 @@ class _FetchSession:
         self._defect: BaseException | None = None
 
     async def run(self) -> None:
+        self._partitions.permit.watch(self._rights_changed)
         try:
             await run_duplex(self._receive_loop(), self._send_loop(), drain=False)
         finally:
@@ -149,6 +152,10 @@ class _FetchSession:
                 Reason.INVALID_REQUEST,
                 f"a Fetch stream takes at most {PARTITIONS_PER_STREAM_MAX} partitions",
             )
+        if len(self._failures) >= FAILURES_MAX:
+            raise StreamlogError(
+                Reason.OVERLOADED, f"{FAILURES_MAX} errors of the stream wait to be read"
+            )
         try:
             max_bytes = RESPONSE_BYTES_DEFAULT
             if wanted.max_bytes:
@@ -178,6 +185,13 @@ class _FetchSession:
         cursor = self._by_partition.get(partition)
         if cursor is not None:
             self._queue(cursor)
+
+    def _rights_changed(self) -> None:
+        for cursor in list(self._cursors.values()):
+            try:
+                self._partitions.permit.require(cursor.key[0])
+            except StreamlogError as error:
+                self._refuse(cursor, error)
 
     def _queue(self, cursor: _Cursor) -> None:
         if not cursor.queued:

@@ -78,7 +78,8 @@ class MetadataService(ByListener):
                 "are allowed",
             )
         if request.all_topics:
-            topics = [self.topic_metadata(topic) for topic in self._view.topics()]
+            seen = (topic for topic in self._view.topics() if self.permit.allows(topic.name))
+            topics = [self.topic_metadata(topic) for topic in seen]
         else:
             topics = [self._topic_or_error(name) for name in request.topics]
         return log_service_pb2.GetMetadataResponse(
@@ -98,6 +99,7 @@ class MetadataService(ByListener):
 
     def _topic_or_error(self, name: str) -> log_service_pb2.TopicMetadata:
         try:
+            self.permit.require(name)
             return self.topic_metadata(self.find_topic(name))
         except StreamlogError as error:
             return log_service_pb2.TopicMetadata(name=name, error=to_proto(error))

@@ -24,3 +24,14 @@ def decode_token(token: str, call: str) -> str | None:
             Reason.INVALID_REQUEST,
             f"page_token {token!r} is not one that {call} gave out",
         ) from error
+
+
+def page_size(asked: int, most: int) -> int:
+    """What a page holds; 0 asks for the most. Raises INVALID_REQUEST."""
+    if asked > most:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"page_size is {asked}, it must be 0 to {most}",
+            {"field": "page_size", "value": str(asked), "minimum": "0", "maximum": str(most)},
+        )
+    return asked or most

@@ -23,11 +23,12 @@ class Partitions(ByListener):
         self._partitions: dict[int, Partition] = {}
 
     def find(self, topic_id: int, number: int) -> Partition:
-        """The local replica. Raises UNKNOWN_TOPIC, UNKNOWN_PARTITION, NOT_LEADER (when it is
-        held elsewhere) or LEADER_NOT_AVAILABLE (when it is not there yet)."""
+        """The local replica. Raises UNKNOWN_TOPIC, PERMISSION_DENIED, UNKNOWN_PARTITION, NOT_LEADER
+        (when it is held elsewhere) or LEADER_NOT_AVAILABLE (when it is not there yet)."""
         topic = self._view.topic_by_id(topic_id)
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
+        self.permit.require(topic_id)
         if not 0 <= number < len(topic.partitions):
             raise StreamlogError(
                 Reason.UNKNOWN_PARTITION,

@@ -89,8 +89,7 @@ class ProduceService:
 class _ProduceStream:
     def __init__(self, service: ProduceService, stream: ServerStream) -> None:
         self._service = service
-        self._partitions = service.partitions.at(stream.call.listener)
-        self._stream = stream
+        self._partitions = service.partitions.for_call(stream.call)
         self._budget = ByteBudget(service.stream_budget_bytes)
         self._queues: dict[PartitionKey, deque[_Pending]] = {}
         self._results: Results[log_service_pb2.ProduceResult] = Results(
@@ -107,7 +106,7 @@ class _ProduceStream:
     # Reading.
 
     async def _read(self) -> None:
-        while (data := await self._stream.receive()) is not None:
+        while (data := await self._results.receive()) is not None:
             request = parse(log_service_pb2.ProduceRequest, data)
             if not 1 <= len(request.entries) <= ENTRIES_PER_REQUEST_MAX:
                 raise StreamlogError(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from google.protobuf.message import Message
 
@@ -17,6 +17,9 @@ from replication.transport.tasks import end
 from replication.wakeup import Wakeup
 from streamlog.broker.error_mapping import to_call_failed
 from streamlog.model.errors import StreamlogError
+
+WAITING_MAX: Final = 100_000
+"""With so many results that the client has not taken, no further request of it is read."""
 
 ResultT = TypeVar("ResultT")
 
@@ -53,6 +56,12 @@ class Results(Generic[ResultT]):
         finally:
             self._call = None
             await end(self._sender)
+
+    async def receive(self) -> bytes | None:
+        """The next request, once there is room for its results."""
+        while len(self._waiting) >= WAITING_MAX:
+            await self._sent.wait()
+        return await self._stream.receive()
 
     def expect(self) -> None:
         """One more result will be added."""

@@ -77,6 +77,14 @@ def refusal_of(failed: CallFailed) -> StreamlogError | None:
     )
 
 
+def reason_of(error: Exception) -> str:
+    """Why a call failed: the stable reason if it has one, else the name of its status."""
+    if not isinstance(error, CallFailed):
+        return StatusCode.INTERNAL.name
+    details = status_details.decode(error.details)
+    return details.reason if details is not None and details.reason else error.code.name
+
+
 def to_call_failed(error: StreamlogError) -> CallFailed:
     """The form in which a handler raises a refusal."""
     return CallFailed(
@@ -87,7 +95,7 @@ def to_call_failed(error: StreamlogError) -> CallFailed:
 
 
 def decoded(message: type[MessageT], request: bytes) -> MessageT:
-    """The request of another node. Raises CallFailed when it is malformed."""
+    """The request of a call. Raises CallFailed when it is malformed."""
     try:
         return message.FromString(request)
     except DecodeError as error:

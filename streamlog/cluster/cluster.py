@@ -10,6 +10,7 @@
 | `remembered_nodes` | where nodes were, as long as nothing is known to be committed |
 | `executor`, `forwarding` | brings commands to the metadata leader |
 | `operations` | changes that clients, operators and groups ask for |
+| `applied_metadata` | asks all nodes whether a change is in force |
 | `metadata_replica` | makes this node's replica of the metadata, and another one when it is lost |
 | `local_replicas` | creates and removes this node's replicas of partitions |
 | `committed_members` | asks leaders who the members of their groups are |
@@ -37,6 +38,7 @@ from replication.log import EntryCodec
 from replication.ports import Clock, Disk, Network, Random, Service
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.runtime import StateMachineRuntime
+from streamlog.cluster.applied_metadata import await_metadata, serve_await_metadata
 from streamlog.cluster.calls import SERVICE, PeerChannels
 from streamlog.cluster.committed_members import CommittedMembers, serve_list_members
 from streamlog.cluster.discovery import Claims, Discovery
@@ -171,6 +173,8 @@ class Cluster:
         self.delete_topic = self.operations.delete_topic
         self.wait_for_topic = self.operations.wait_for_topic
         self.allocate_producer_id = self.operations.allocate_producer_id
+        self.await_metadata = partial(await_metadata, node_id, view, self._channels)
+        self.caught_up = self._registration.caught_up
         self.on_replicas_changed = self._replicas.on_changed
         self.runtime: MetadataRuntime | None = None
         """The local replica of the metadata; None before the node joined."""
@@ -187,6 +191,7 @@ class Cluster:
                     "Execute": self._executor.serve,
                     "ReadLog": partial(serve_read_log, self._host),
                     "ListMembers": partial(serve_list_members, self._host),
+                    "AwaitMetadata": partial(serve_await_metadata, self.view),
                 },
                 {},
                 nodes_only=True,

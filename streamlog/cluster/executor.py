@@ -24,6 +24,7 @@ from streamlog.cluster.membership_rules import Identity, check_caller, check_hea
 from streamlog.cluster.metadata.machine import ProducerIdBlock
 from streamlog.cluster.metadata.nodes import ClusterVersion
 from streamlog.cluster.metadata.records import (
+    AccessChanged,
     AddPartitions,
     Command,
     CreateTopic,
@@ -39,6 +40,8 @@ from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Nod
 from streamlog.cluster.metadata.stored_topics import topic_from_proto
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.v1.metadata_mapping import (
+    access_changed_from_proto,
+    access_changed_to_proto,
     bootstrap_record_from_proto,
     bootstrap_record_to_proto,
     command_from_proto,
@@ -66,6 +69,7 @@ class Executed:
     node: Node | None = None
     first_producer_id: int = 0
     cluster_version: int = 0
+    access_changed: AccessChanged | None = None
 
 
 class Executor:
@@ -135,6 +139,8 @@ class Executor:
                 return replace(executed, first_producer_id=response.first)
             case ClusterVersion():
                 return replace(executed, cluster_version=response.version)
+            case AccessChanged():
+                return replace(executed, access_changed=response)
             case _:
                 return executed
 
@@ -193,6 +199,8 @@ def encode_executed(executed: Executed) -> bytes:
         response.topic.CopyFrom(topic_to_proto(executed.topic))
     if executed.node is not None:
         response.node.CopyFrom(node_to_proto(executed.node))
+    if executed.access_changed is not None:
+        access_changed_to_proto(executed.access_changed, response.access_changed)
     return response.SerializeToString()
 
 
@@ -207,4 +215,7 @@ def decode_executed(data: bytes) -> Executed:
         node_from_proto(message.node) if message.HasField("node") else None,
         message.first_producer_id,
         message.cluster_version,
+        access_changed_from_proto(message.access_changed)
+        if message.HasField("access_changed")
+        else None,
     )

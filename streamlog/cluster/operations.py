@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from replication.group import GroupHost
@@ -20,8 +21,10 @@ from streamlog.cluster.executor import Executed
 from streamlog.cluster.forwarding import Forwarding
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.records import (
+    AccessChanged,
     AddPartitions,
     AllocateProducerIds,
+    AlterAccess,
     AlterTopic,
     Assignment,
     Command,
@@ -231,6 +234,18 @@ class Operations:
             return ()
         dead = state.dead_nodes(self._host.live_nodes())
         return assignments(state, Relocation(state, dead).balance(count))
+
+    # Access.
+
+    async def alter_access(self, command: AlterAccess) -> tuple[AccessChanged, Offset]:
+        """What changed, and the offset of the metadata from which on it holds. Raises StreamlogError:
+        UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION, INVALID_REQUEST, METADATA_*."""
+        key = self._random.getrandbits(256).to_bytes(32)
+        executed = await self._change(
+            replace(command, decoy_key=key, request_id=self._request_id())
+        )
+        assert executed.access_changed is not None
+        return executed.access_changed, executed.metadata_offset
 
     def _request_id(self) -> int:
         """Makes the repetition of a change harmless, and so an answer that got lost."""

@@ -11,12 +11,14 @@ objects).
 from __future__ import annotations
 
 from asyncio import Future, get_running_loop
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 
 from replication.types import NodeId, Offset
 from streamlog.cluster.metadata.records import Record
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
+from streamlog.model.access.policy import Policy
 from streamlog.model.settings.address import CLIENTS
 from streamlog.model.settings.node import NodeConfig
 
@@ -58,6 +60,7 @@ class ClusterView:
         self._others: tuple[NodeId, ...] = ()
         self._waiting: dict[Future[None], None] = {}
         """For the next change."""
+        self._policy_watchers: list[Callable[[], None]] = []
         self.addresses = NodeAddresses(self)
         self._list_others()
 
@@ -75,6 +78,15 @@ class ClusterView:
     def state(self) -> MetadataState | None:
         """All of it; None before anything was applied."""
         return self._state
+
+    @cached_property
+    def policy(self) -> Policy:
+        """Who may do what; another object after each change of that."""
+        return Policy(() if self._state is None else self._state.access.values())
+
+    def on_policy_changed(self, watcher: Callable[[], None]) -> None:
+        """Call back at once, before anybody else learns of the change."""
+        self._policy_watchers.append(watcher)
 
     def nodes(self) -> Sequence[Node]:
         """Registered nodes, by id."""
@@ -165,7 +177,12 @@ class ClusterView:
     def update(self, state: MetadataState, offset: Offset) -> None:
         """A newer state was applied."""
         nodes_changed = self._state is None or self._state.nodes is not state.nodes
+        access_changed = self._state is None or self._state.access is not state.access
         self._state, self._metadata_offset = state, offset
+        if access_changed:
+            vars(self).pop("policy", None)
+            for watcher in self._policy_watchers:
+                watcher()
         if self._forget_remembered() or nodes_changed:
             self._list_others()
         waiting, self._waiting = self._waiting, {}

@@ -116,12 +116,12 @@ class Gateway:
         ]
 
     def _unary(
-        self, kind: type[RequestT], handler: Callable[[RequestT], Awaitable[ResponseT]]
+        self, kind: type[RequestT], handler: Callable[[Call, RequestT], Awaitable[ResponseT]]
     ) -> UnaryHandler:
-        async def handle(_: Call, data: bytes) -> bytes:
+        async def handle(call: Call, data: bytes) -> bytes:
             try:
                 self._check_open()
-                response = await handler(parse(kind, data))
+                response = await handler(call, parse(kind, data))
             except Exception as error:
                 raise to_call_failed(to_streamlog_error(error)) from error
             return response.SerializeToString()

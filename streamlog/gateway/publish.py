@@ -6,7 +6,7 @@ partition: while batches are on their way to the leader, the next one fills.
 Invariants:
 - Bytes of records without a result are bounded per stream (then it is not read on) and per node
   (the producer's buffer).
-- A record that is refused by itself (unknown topic, too large, no such partition) has its error at
+- A record that is refused by itself (unknown or forbidden topic, too large, no such partition) has its error at
   once; the others of the request are not affected.
 """
 
@@ -17,7 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from replication.ports import ServerStream
+from replication.ports import Call, Permit, ServerStream
 from streamlog.broker import error_mapping
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.results import Results
@@ -53,7 +53,7 @@ class PublishService:
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
 
-    async def publish(self, request: PublishRequest) -> PublishResponse:
+    async def publish(self, call: Call, request: PublishRequest) -> PublishResponse:
         """Answer when every record has its result, in the order of the records."""
         _check(request)
         loop = asyncio.get_running_loop()
@@ -61,7 +61,7 @@ class PublishService:
         for record in request.records:
             future: asyncio.Future[PublishResult] = loop.create_future()
             futures.append(future)
-            await self.send(record, request.topic, partial(_resolve, future))
+            await self.send(call.permit, record, request.topic, partial(_resolve, future))
         return PublishResponse(results=await asyncio.gather(*futures))
 
     async def serve(self, stream: ServerStream) -> None:
@@ -69,13 +69,14 @@ class PublishService:
         publishing = _PublishStream(self, stream)
         await publishing.results.serve(publishing.read())
 
-    async def send(self, record: PublishRecord, topic: str, done: Done) -> None:
+    async def send(self, permit: Permit, record: PublishRecord, topic: str, done: Done) -> None:
         """Hand a record to the producer; waits while its buffer is full. `done` is called once,
-        maybe before this returns."""
+        maybe before this returns. The producer writes as the node, so the caller is judged here."""
         answer = partial(_answer, record.id, done)
         topic = record.topic or topic
         while True:
             try:
+                permit.require(topic)
                 self.producer.send_nowait(
                     topic,
                     record.value if record.HasField("value") else None,
@@ -88,6 +89,8 @@ class PublishService:
                 return None
             except NotReady:
                 await self.producer.room()
+            except StreamlogError as error:
+                return done(PublishResult(id=record.id, error=error_mapping.to_proto(error)))
             except ClientError as error:
                 return answer(None, error)
             except ValueError as error:
@@ -108,19 +111,21 @@ class PublishService:
 
 class _PublishStream:
     def __init__(self, service: PublishService, stream: ServerStream) -> None:
-        self._service, self._stream = service, stream
+        self._service, self._permit = service, stream.call.permit
         self._budget = ByteBudget(service.stream_budget_bytes)
         self.results: Results[PublishResult] = Results(stream, PublishResponse)
 
     async def read(self) -> None:
-        while (data := await self._stream.receive()) is not None:
+        while (data := await self.results.receive()) is not None:
             request = error_mapping.parse(PublishRequest, data)
             _check(request)
             for record in request.records:
                 size_bytes = len(record.value) + len(record.key) + RECORD_OVERHEAD_BYTES
                 await self._budget.take(size_bytes)
                 self.results.expect()
-                await self._service.send(record, request.topic, partial(self._done, size_bytes))
+                await self._service.send(
+                    self._permit, record, request.topic, partial(self._done, size_bytes)
+                )
 
     def _done(self, size_bytes: int, result: PublishResult) -> None:
         self._budget.give(size_bytes)

@@ -8,6 +8,7 @@ as soon as all nodes know it. Until then every node can go back to the release b
 |---|---|---|
 | 1 | the first | what that one had |
 | 2 | the next | addresses of further listeners, in the registrations of nodes |
+| 3 | the next | users, API keys, roles, ACLs and quotas |
 
 A new cluster begins with the newest version that its first node knows.
 """
@@ -16,5 +17,6 @@ from typing import Final
 
 FIRST: Final = 1
 LISTENERS: Final = 2
-NEWEST: Final = 2
+ACCESS: Final = 3
+NEWEST: Final = 3
 """That this software knows. What is new asks `MetadataState.cluster_version`."""

@@ -1,5 +1,5 @@
 """The one place that every call passes on its way to a handler, whoever makes it. Only `PeerEndpoint`,
-which tells a port, is answered by the network itself.
+which tells a port, is answered by the network itself. Behind it stands `streamlog.access.control`.
 
 Here calls are counted (how many, how many are open, how they fail), and what clients send at once is
 bounded by `message.bytes`. The transport has a bound of its own, above this one: whatever a node stores
@@ -11,23 +11,21 @@ services, so their number is fixed.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
 from replication.ports import (
     Call,
-    CallFailed,
     Clock,
     ServerStream,
     Service,
-    StatusCode,
     StreamHandler,
     UnaryHandler,
 )
 from streamlog.broker.error_mapping import to_call_failed
-from streamlog.model import status_details
+from streamlog.cluster.calls import reason_of
 from streamlog.model.errors import Reason, StreamlogError
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
@@ -78,7 +76,15 @@ class CallGate:
                 name: partial(self._serve, handler, self._counted(streams, service, name), limit)
                 for name, handler in service.streams.items()
             },
+            admit=None if service.admit is None else partial(self._admit, service.admit),
         )
+
+    async def _admit(self, admit: Callable[[Call], Awaitable[bool]], call: Call) -> bool:
+        try:
+            return await admit(call)
+        except Exception as error:
+            self._counters.refused(call.method.rpartition(".")[2], reason_of(error))
+            raise
 
     def _counted(
         self, methods: dict[str, MethodCounters], service: Service, method: str
@@ -100,7 +106,7 @@ class CallGate:
                 _check(request, limit)
             return await handler(call, request)
         except Exception as error:
-            self._counters.refused(counted[0], _reason(error))
+            self._counters.refused(counted[0], reason_of(error))
             raise
         finally:
             self._end(counted[1], began_ms)
@@ -116,7 +122,7 @@ class CallGate:
         try:
             await handler(stream if limit is None else _LimitedStream(stream, limit))
         except Exception as error:
-            self._counters.refused(counted[0], _reason(error))
+            self._counters.refused(counted[0], reason_of(error))
             raise
         finally:
             self._end(counted[1], began_ms)
@@ -156,11 +162,3 @@ def _check(message: bytes, message_bytes_max: int) -> None:
                 {"message_bytes": str(len(message)), "max_message_bytes": str(message_bytes_max)},
             )
         )
-
-
-def _reason(error: Exception) -> str:
-    """The stable reason if the failure has one, else the name of its status."""
-    if not isinstance(error, CallFailed):
-        return StatusCode.INTERNAL.name
-    details = status_details.decode(error.details)
-    return details.reason if details is not None and details.reason else error.code.name

@@ -17,6 +17,8 @@ from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Ports, Service
 from replication.transport.identity import NodeIdentity as TransportIdentity
 from replication.types import GroupCreation
+from streamlog.access.access import Access
+from streamlog.access.ports import AccessPorts
 from streamlog.broker.broker import Broker, build_broker
 from streamlog.broker.counters import BrokerCounters
 from streamlog.cluster.cluster import Cluster
@@ -50,6 +52,7 @@ class Member:
     groups: MultiRaft
     cluster: Cluster
     consumer_groups: Groups
+    access: Access
     broker: Broker
     gateway: Gateway
 
@@ -68,6 +71,7 @@ class Member:
         ports: Ports,
         identity: NodeIdentity,
         *,
+        access_ports: AccessPorts,
         replication_settings: ReplicationSettings,
         store_settings: StoreSettings,
         boot_id: int,
@@ -83,6 +87,7 @@ class Member:
             settings: of the node.
             ports: its world.
             identity: of its data directory.
+            access_ports: the rest of its world.
             replication_settings: what the settings mean for the groups.
             store_settings: what it means for the logs on disk.
             boot_id: 64 random bits, new at each start of the process.
@@ -168,6 +173,7 @@ class Member:
             on_failure=on_failure,
         )
         consumer_groups = Groups(settings, cluster, groups, codec, clock)
+        access = Access(settings, cluster, clock, ports.random, access_ports, on_failure)
         broker = build_broker(
             settings,
             groups,
@@ -180,6 +186,7 @@ class Member:
             problems,
             counters,
             lambda: store.appended_bytes,
+            access.logins.serve,
         )
         gateway = Gateway(settings, replace(ports, clock=clock), broker.services(), view)
-        return cls(clock, store, groups, cluster, consumer_groups, broker, gateway)
+        return cls(clock, store, groups, cluster, consumer_groups, access, broker, gateway)

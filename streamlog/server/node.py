@@ -12,6 +12,7 @@ nothing below, touches the world in another way.
 | belong to the cluster, know its metadata as before | stop the cluster's part |
 | replay the consumer groups held here | end the streams of their members |
 | open the public services, those for single records last | refuse calls |
+| learn what was revoked meanwhile, let users log in | refuse logins |
 | healthy | not healthy, first of all; then hand leaderships over |
 
 The listener is up before the cluster is joined, because nodes find each other through it.
@@ -68,6 +69,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.AdminService",
     "streamlog.v1.RecordService",
     "streamlog.v1.GroupService",
+    "streamlog.v1.AccessService",
 )
 BLANK: Final = 0
 """Cluster id of a directory that belongs to no cluster yet."""
@@ -252,6 +254,7 @@ class Node:
             self.settings,
             self._ports,
             identity,
+            access_ports=self._access_ports,
             replication_settings=self._replication_settings,
             store_settings=self._store_settings,
             boot_id=self._boot_id,
@@ -277,7 +280,7 @@ class Node:
         reflection = Reflection((*PUBLIC_SERVICES, HEALTH_SERVICE))
         gate = CallGate(self._ports.clock, self.counters.calls, self.settings.now.message_bytes)
         guarded = [
-            gate.guarded(service)
+            gate.guarded(member.access.control.guarded(service))
             for service in (*services, self._health.service(), *reflection.services())
         ]
         undo.push_async_callback(self._stop_listening)
@@ -295,6 +298,8 @@ class Node:
         await member.broker.start()
         undo.push_async_callback(member.gateway.stop)
         await member.gateway.start()
+        undo.push_async_callback(member.access.stop)
+        await member.access.start()
 
     async def _stop_listening(self) -> None:
         listeners = self._listeners.values()

@@ -24,7 +24,7 @@ from streamlog.broker.groups.group_codec import (
 )
 from streamlog.broker.groups.membership import MembershipService
 from streamlog.broker.leaders import known_leader
-from streamlog.broker.page_tokens import decode_token, encode_token
+from streamlog.broker.page_tokens import decode_token, encode_token, page_size
 from streamlog.broker.partitions import Partitions
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.coordinator import GroupCoordinator
@@ -89,7 +89,7 @@ class GroupService(ByListener):
 
     async def fetch_offsets(self, request: pb.FetchOffsetsRequest) -> pb.FetchOffsetsResponse:
         """A page, by topic id and partition, of what was committed before the call (AIP-158)."""
-        size = _page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
+        size = page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
         after = _partition_after(request.page_token)
         name, wanted = GroupName(request.group), partitions_of(request.partitions)
         if len(wanted) > PARTITIONS_PER_REQUEST_MAX:
@@ -102,7 +102,10 @@ class GroupService(ByListener):
         found, from_start = await self._coordinators.call(
             name, lambda at: at.committed_offsets(name, wanted or None)
         )
-        rest = sorted(item for item in found.items() if after is None or item[0] > after)
+        allows = self.permit.allows
+        from_start = tuple(each for each in from_start if allows(each.topic_id))
+        seen = (item for item in found.items() if allows(item[0].topic_id))
+        rest = sorted(item for item in seen if after is None or item[0] > after)
         page = rest[:size]
         return pb.FetchOffsetsResponse(
             offsets=to_offsets(page),
@@ -112,7 +115,7 @@ class GroupService(ByListener):
 
     async def list_groups(self, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:
         """A page of this node's groups by name (AIP-158)."""
-        size = _page_size(request.page_size, PAGE_SIZE_MAX)
+        size = page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListGroups")
         listings: list[GroupListing] = []
         for coordinator in self._groups.coordinators():
@@ -122,7 +125,8 @@ class GroupService(ByListener):
                 except ReplicationError:
                     continue  # It leads no more: another node tells of its groups.
         listings.sort(key=lambda listing: listing.name)
-        rest = [listing for listing in listings if after is None or listing.name > after]
+        seen = (listing for listing in listings if self.permit.allows(listing.name))
+        rest = [listing for listing in seen if after is None or listing.name > after]
         page = rest[:size]
         return pb.ListGroupsResponse(
             groups=map(group_listing_to_proto, page),
@@ -136,6 +140,9 @@ class GroupService(ByListener):
         async def describe(at: GroupCoordinator) -> pb.DescribeGroupResponse:
             group = await at.describe(name)
             response = to_description(group)
+            seen = [each for each in response.offsets if self.permit.allows(each.topic_id)]
+            del response.offsets[:]
+            response.offsets.extend(seen)
             for message, member in zip(response.members, group.members, strict=True):
                 member_id = member.info.member_id
                 message.connected = at.is_connected(name, member_id)
@@ -169,17 +176,6 @@ class GroupService(ByListener):
         name = GroupName(request.group)
         count = await self._coordinators.call(name, lambda at: at.delete_group(name))
         return pb.DeleteGroupResponse(deleted_count=count)
-
-
-def _page_size(asked: int, most: int) -> int:
-    """Raises INVALID_REQUEST."""
-    if asked > most:
-        raise StreamlogError(
-            Reason.INVALID_REQUEST,
-            f"page_size is {asked}, it must be 0 to {most}",
-            {"field": "page_size", "value": str(asked), "minimum": "0", "maximum": str(most)},
-        )
-    return asked or most
 
 
 def _token_of(partition: TopicPartition) -> str:

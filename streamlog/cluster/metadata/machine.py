@@ -14,11 +14,12 @@
 | ReassignPartitions, SetReplicationFactor, RenewReplica | PartitionsReassigned | UNKNOWN_*, MAJORITY_AT_RISK, INVALID_* |
 | SettlePartitions | PartitionsSettled | |
 | AllocateProducerIds | ProducerIdsAllocated | INVALID_REQUEST |
+| AlterAccess | AccessChanged | UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION, INVALID_REQUEST |
 
-`nodes`, `topics` and `moves` decide, `replay` says what a record means.
+`nodes`, `topics`, `moves` and `access` decide, `replay` says what a record means.
 
 A repeated request (`request_id`) is answered and not done again.
-A command that would change nothing (or asks to check only) leads to no record. The response of a
+A command that would change nothing (or asks to check only) leads to no record, but see `access`. The response of a
 command about a node or topic is that node or topic afterwards.
 
 Invariant: `replay` is total: it takes any record that `decide` once produced, in any state.
@@ -32,6 +33,7 @@ from typing import assert_never
 from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
 from streamlog.cluster.metadata import (
+    access,
     codec,
     moves,
     nodes,
@@ -41,6 +43,7 @@ from streamlog.cluster.metadata.checks import PRODUCER_ID_MAX, PRODUCER_IDS_PER_
 from streamlog.cluster.metadata.records import (
     AddPartitions,
     AllocateProducerIds,
+    AlterAccess,
     AlterTopic,
     Command,
     CreateTopic,
@@ -127,6 +130,8 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
                 return moves.settle_partitions(state, command)
             case AllocateProducerIds():
                 return _allocate_producer_ids(state, command)
+            case AlterAccess():
+                return access.alter_access(state, command)
             case _:
                 assert_never(command)
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from replication.types import DirectoryId, GroupId, NodeId, Replica, ReplicaId
 from streamlog.cluster.metadata.state import NodeCondition
+from streamlog.model.access.entries import AccessEntry
 from streamlog.model.cluster_version import FIRST
 
 
@@ -200,6 +201,24 @@ class SettlePartitions:
     groups: tuple[SettledGroup, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class AlterAccess:
+    """Other users, API keys, roles, ACLs or quotas are wanted."""
+
+    put: tuple[AccessEntry, ...] = ()
+    remove: tuple[AccessEntry, ...] = ()
+    replace_users: bool = False
+    validate_only: bool = False
+    only_first: bool = False
+    """Do nothing if there ever was a change."""
+    caller: str = ""
+    """A user who must still be able to change access afterwards."""
+    caller_roles: tuple[str, ...] = ()
+    decoy_key: bytes = field(default=b"", repr=False)
+    """Random; it is kept if this is the first change."""
+    request_id: int = 0
+
+
 Command = (
     RegisterNode
     | CreateTopic
@@ -215,6 +234,7 @@ Command = (
     | SetReplicationFactor
     | RenewReplica
     | SettlePartitions
+    | AlterAccess
 )
 
 
@@ -349,6 +369,16 @@ class PartitionsSettled:
     """Topic ids and numbers."""
 
 
+@dataclass(frozen=True, slots=True)
+class AccessChanged:
+    """Entries were removed, then others added."""
+
+    added: tuple[AccessEntry, ...] = ()
+    removed: tuple[AccessEntry, ...] = ()
+    decoy_key: bytes = field(default=b"", repr=False)
+    request_id: int = 0
+
+
 Record = (
     NodeRegistered
     | TopicCreated
@@ -362,4 +392,5 @@ Record = (
     | ClusterVersionRaised
     | PartitionsReassigned
     | PartitionsSettled
+    | AccessChanged
 )

@@ -11,6 +11,7 @@ from typing import assert_never
 
 from replication.types import NodeId, Offset, Replica
 from streamlog.cluster.metadata.records import (
+    AccessChanged,
     ClusterVersionRaised,
     ControllersSet,
     NodeConditionSet,
@@ -138,6 +139,8 @@ def replay(state: MetadataState, record: Record, offset: Offset) -> MetadataStat
             return _noted(state, record.request_id)
         case PartitionsSettled():
             return _settled(state, record.partitions)
+        case AccessChanged():
+            return _noted(_with_access(state, record), record.request_id)
         case _:
             assert_never(record)
 
@@ -147,6 +150,14 @@ def _noted(state: MetadataState, request_id: int) -> MetadataState:
         return state
     recent = (*state.recent_requests, request_id)[-RECENT_REQUESTS_MAX:]
     return replace(state, recent_requests=recent)
+
+
+def _with_access(state: MetadataState, record: AccessChanged) -> MetadataState:
+    access = dict(state.access)
+    for entry in record.removed:
+        access.pop(entry.key, None)
+    access.update((entry.key, entry) for entry in record.added)
+    return replace(state, access=access, decoy_key=state.decoy_key or record.decoy_key)
 
 
 # Nodes.

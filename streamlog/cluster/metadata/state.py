@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 
 from replication.types import DirectoryId, GroupId, Membership, NodeId, Offset, Replica, ReplicaId
+from streamlog.model.access.entries import AccessEntry
 from streamlog.model.cluster_version import FIRST
 from streamlog.model.settings.topic import TopicConfig
 
@@ -216,6 +217,10 @@ class MetadataState:
     """Partitions that are moving."""
     cluster_version: int = FIRST
     """What all nodes may use; see `streamlog.model.cluster_version`."""
+    access: Mapping[str, AccessEntry] = field(default_factory=dict)
+    """Users, API keys, members of roles, ACLs and quotas, by their keys."""
+    decoy_key: bytes = field(default=b"", repr=False)
+    """From it all nodes make the same salt for an unknown user; empty: `access` was never changed."""
 
     @property
     def newest_version(self) -> int:

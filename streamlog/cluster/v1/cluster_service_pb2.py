@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from streamlog.cluster.v1 import metadata_pb2 as streamlog_dot_cluster_dot_v1_dot_metadata__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*streamlog/cluster/v1/cluster_service.proto\x12\x14streamlog.cluster.v1\x1a#streamlog/cluster/v1/metadata.proto\"&\n\x13\x44\x65scribeNodeRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\r\"\xbf\x02\n\x14\x44\x65scribeNodeResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\r\x12\x19\n\x11\x64irectory_id_high\x18\x02 \x01(\x06\x12\x18\n\x10\x64irectory_id_low\x18\x03 \x01(\x06\x12\x38\n\x10\x62ootstrap_record\x18\x04 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x13\n\x0b\x63ontrollers\x18\x05 \x01(\t\x12\x1f\n\x17metadata_leader_node_id\x18\x06 \x01(\r\x12\x1f\n\x17metadata_leader_address\x18\x07 \x01(\t\x12\x0f\n\x07\x62oot_id\x18\x08 \x01(\x06\x12\x15\n\rheard_boot_id\x18\t \x01(\x06\x12\x15\n\rasker_removed\x18\n \x01(\x08\x12\x11\n\theard_lsn\x18\x0b \x01(\x04\"y\n\x0e\x45xecuteRequest\x12\x36\n\x07\x63ommand\x18\x01 \x01(\x0b\x32%.streamlog.cluster.v1.MetadataCommand\x12\x17\n\x0f\x63luster_id_high\x18\x02 \x01(\x06\x12\x16\n\x0e\x63luster_id_low\x18\x03 \x01(\x06\"\x82\x02\n\x0f\x45xecuteResponse\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\x12\x32\n\x05topic\x18\x02 \x01(\x0b\x32#.streamlog.cluster.v1.TopicSnapshot\x12\x34\n\x04node\x18\x03 \x01(\x0b\x32&.streamlog.cluster.v1.NodeRegistration\x12\x19\n\x11\x66irst_producer_id\x18\x04 \x01(\x04\x12\x38\n\x10\x62ootstrap_record\x18\x05 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x17\n\x0f\x63luster_version\x18\x06 \x01(\r\"_\n\x0eReadLogRequest\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x04\x12\x12\n\nend_offset\x18\x03 \x01(\x04\x12\x11\n\tmax_bytes\x18\x04 \x01(\r\"!\n\x0fReadLogResponse\x12\x0e\n\x06\x66rames\x18\x01 \x01(\x0c\"\'\n\x12ListMembersRequest\x12\x11\n\tgroup_ids\x18\x01 \x03(\x04\"5\n\x0cGroupMembers\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x13\n\x0breplica_ids\x18\x02 \x03(\x04\"I\n\x13ListMembersResponse\x12\x32\n\x06groups\x18\x01 \x03(\x0b\x32\".streamlog.cluster.v1.GroupMembers2\x8b\x03\n\x0e\x43lusterService\x12\x65\n\x0c\x44\x65scribeNode\x12).streamlog.cluster.v1.DescribeNodeRequest\x1a*.streamlog.cluster.v1.DescribeNodeResponse\x12V\n\x07\x45xecute\x12$.streamlog.cluster.v1.ExecuteRequest\x1a%.streamlog.cluster.v1.ExecuteResponse\x12V\n\x07ReadLog\x12$.streamlog.cluster.v1.ReadLogRequest\x1a%.streamlog.cluster.v1.ReadLogResponse\x12\x62\n\x0bListMembers\x12(.streamlog.cluster.v1.ListMembersRequest\x1a).streamlog.cluster.v1.ListMembersResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*streamlog/cluster/v1/cluster_service.proto\x12\x14streamlog.cluster.v1\x1a#streamlog/cluster/v1/metadata.proto\"&\n\x13\x44\x65scribeNodeRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\r\"\xbf\x02\n\x14\x44\x65scribeNodeResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\r\x12\x19\n\x11\x64irectory_id_high\x18\x02 \x01(\x06\x12\x18\n\x10\x64irectory_id_low\x18\x03 \x01(\x06\x12\x38\n\x10\x62ootstrap_record\x18\x04 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x13\n\x0b\x63ontrollers\x18\x05 \x01(\t\x12\x1f\n\x17metadata_leader_node_id\x18\x06 \x01(\r\x12\x1f\n\x17metadata_leader_address\x18\x07 \x01(\t\x12\x0f\n\x07\x62oot_id\x18\x08 \x01(\x06\x12\x15\n\rheard_boot_id\x18\t \x01(\x06\x12\x15\n\rasker_removed\x18\n \x01(\x08\x12\x11\n\theard_lsn\x18\x0b \x01(\x04\"y\n\x0e\x45xecuteRequest\x12\x36\n\x07\x63ommand\x18\x01 \x01(\x0b\x32%.streamlog.cluster.v1.MetadataCommand\x12\x17\n\x0f\x63luster_id_high\x18\x02 \x01(\x06\x12\x16\n\x0e\x63luster_id_low\x18\x03 \x01(\x06\"\xbf\x02\n\x0f\x45xecuteResponse\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\x12\x32\n\x05topic\x18\x02 \x01(\x0b\x32#.streamlog.cluster.v1.TopicSnapshot\x12\x34\n\x04node\x18\x03 \x01(\x0b\x32&.streamlog.cluster.v1.NodeRegistration\x12\x19\n\x11\x66irst_producer_id\x18\x04 \x01(\x04\x12\x38\n\x10\x62ootstrap_record\x18\x05 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x17\n\x0f\x63luster_version\x18\x06 \x01(\r\x12;\n\x0e\x61\x63\x63\x65ss_changed\x18\x07 \x01(\x0b\x32#.streamlog.cluster.v1.AccessChanged\"_\n\x0eReadLogRequest\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x04\x12\x12\n\nend_offset\x18\x03 \x01(\x04\x12\x11\n\tmax_bytes\x18\x04 \x01(\r\"!\n\x0fReadLogResponse\x12\x0e\n\x06\x66rames\x18\x01 \x01(\x0c\"\'\n\x12ListMembersRequest\x12\x11\n\tgroup_ids\x18\x01 \x03(\x04\"5\n\x0cGroupMembers\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x13\n\x0breplica_ids\x18\x02 \x03(\x04\"I\n\x13ListMembersResponse\x12\x32\n\x06groups\x18\x01 \x03(\x0b\x32\".streamlog.cluster.v1.GroupMembers\"/\n\x14\x41waitMetadataRequest\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\"\x17\n\x15\x41waitMetadataResponse2\xf5\x03\n\x0e\x43lusterService\x12\x65\n\x0c\x44\x65scribeNode\x12).streamlog.cluster.v1.DescribeNodeRequest\x1a*.streamlog.cluster.v1.DescribeNodeResponse\x12V\n\x07\x45xecute\x12$.streamlog.cluster.v1.ExecuteRequest\x1a%.streamlog.cluster.v1.ExecuteResponse\x12V\n\x07ReadLog\x12$.streamlog.cluster.v1.ReadLogRequest\x1a%.streamlog.cluster.v1.ReadLogResponse\x12\x62\n\x0bListMembers\x12(.streamlog.cluster.v1.ListMembersRequest\x1a).streamlog.cluster.v1.ListMembersResponse\x12h\n\rAwaitMetadata\x12*.streamlog.cluster.v1.AwaitMetadataRequest\x1a+.streamlog.cluster.v1.AwaitMetadataResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,17 +39,21 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_EXECUTEREQUEST']._serialized_start=467
   _globals['_EXECUTEREQUEST']._serialized_end=588
   _globals['_EXECUTERESPONSE']._serialized_start=591
-  _globals['_EXECUTERESPONSE']._serialized_end=849
-  _globals['_READLOGREQUEST']._serialized_start=851
-  _globals['_READLOGREQUEST']._serialized_end=946
-  _globals['_READLOGRESPONSE']._serialized_start=948
-  _globals['_READLOGRESPONSE']._serialized_end=981
-  _globals['_LISTMEMBERSREQUEST']._serialized_start=983
-  _globals['_LISTMEMBERSREQUEST']._serialized_end=1022
-  _globals['_GROUPMEMBERS']._serialized_start=1024
-  _globals['_GROUPMEMBERS']._serialized_end=1077
-  _globals['_LISTMEMBERSRESPONSE']._serialized_start=1079
-  _globals['_LISTMEMBERSRESPONSE']._serialized_end=1152
-  _globals['_CLUSTERSERVICE']._serialized_start=1155
-  _globals['_CLUSTERSERVICE']._serialized_end=1550
+  _globals['_EXECUTERESPONSE']._serialized_end=910
+  _globals['_READLOGREQUEST']._serialized_start=912
+  _globals['_READLOGREQUEST']._serialized_end=1007
+  _globals['_READLOGRESPONSE']._serialized_start=1009
+  _globals['_READLOGRESPONSE']._serialized_end=1042
+  _globals['_LISTMEMBERSREQUEST']._serialized_start=1044
+  _globals['_LISTMEMBERSREQUEST']._serialized_end=1083
+  _globals['_GROUPMEMBERS']._serialized_start=1085
+  _globals['_GROUPMEMBERS']._serialized_end=1138
+  _globals['_LISTMEMBERSRESPONSE']._serialized_start=1140
+  _globals['_LISTMEMBERSRESPONSE']._serialized_end=1213
+  _globals['_AWAITMETADATAREQUEST']._serialized_start=1215
+  _globals['_AWAITMETADATAREQUEST']._serialized_end=1262
+  _globals['_AWAITMETADATARESPONSE']._serialized_start=1264
+  _globals['_AWAITMETADATARESPONSE']._serialized_end=1287
+  _globals['_CLUSTERSERVICE']._serialized_start=1290
+  _globals['_CLUSTERSERVICE']._serialized_end=1791
 # @@protoc_insertion_point(module_scope)

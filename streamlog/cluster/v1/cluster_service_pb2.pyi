@@ -49,20 +49,22 @@ class ExecuteRequest(_message.Message):
     def __init__(self, command: _Optional[_Union[_metadata_pb2.MetadataCommand, _Mapping]] = ..., cluster_id_high: _Optional[int] = ..., cluster_id_low: _Optional[int] = ...) -> None: ...
 
 class ExecuteResponse(_message.Message):
-    __slots__ = ("metadata_offset", "topic", "node", "first_producer_id", "bootstrap_record", "cluster_version")
+    __slots__ = ("metadata_offset", "topic", "node", "first_producer_id", "bootstrap_record", "cluster_version", "access_changed")
     METADATA_OFFSET_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     FIRST_PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     BOOTSTRAP_RECORD_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_CHANGED_FIELD_NUMBER: _ClassVar[int]
     metadata_offset: int
     topic: _metadata_pb2.TopicSnapshot
     node: _metadata_pb2.NodeRegistration
     first_producer_id: int
     bootstrap_record: _metadata_pb2.Founding
     cluster_version: int
-    def __init__(self, metadata_offset: _Optional[int] = ..., topic: _Optional[_Union[_metadata_pb2.TopicSnapshot, _Mapping]] = ..., node: _Optional[_Union[_metadata_pb2.NodeRegistration, _Mapping]] = ..., first_producer_id: _Optional[int] = ..., bootstrap_record: _Optional[_Union[_metadata_pb2.Founding, _Mapping]] = ..., cluster_version: _Optional[int] = ...) -> None: ...
+    access_changed: _metadata_pb2.AccessChanged
+    def __init__(self, metadata_offset: _Optional[int] = ..., topic: _Optional[_Union[_metadata_pb2.TopicSnapshot, _Mapping]] = ..., node: _Optional[_Union[_metadata_pb2.NodeRegistration, _Mapping]] = ..., first_producer_id: _Optional[int] = ..., bootstrap_record: _Optional[_Union[_metadata_pb2.Founding, _Mapping]] = ..., cluster_version: _Optional[int] = ..., access_changed: _Optional[_Union[_metadata_pb2.AccessChanged, _Mapping]] = ...) -> None: ...
 
 class ReadLogRequest(_message.Message):
     __slots__ = ("group_id", "start_offset", "end_offset", "max_bytes")
@@ -101,3 +103,13 @@ class ListMembersResponse(_message.Message):
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedCompositeFieldContainer[GroupMembers]
     def __init__(self, groups: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ...) -> None: ...
+
+class AwaitMetadataRequest(_message.Message):
+    __slots__ = ("metadata_offset",)
+    METADATA_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    metadata_offset: int
+    def __init__(self, metadata_offset: _Optional[int] = ...) -> None: ...
+
+class AwaitMetadataResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

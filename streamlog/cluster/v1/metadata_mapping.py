@@ -15,8 +15,10 @@ from replication.v1.membership_mapping import (
     replica_to_proto,
 )
 from streamlog.cluster.metadata.records import (
+    AccessChanged,
     AddPartitions,
     AllocateProducerIds,
+    AlterAccess,
     AlterTopic,
     Assignment,
     ClusterVersionRaised,
@@ -56,8 +58,37 @@ from streamlog.cluster.metadata.state import (
     Partition,
     Topic,
 )
+from streamlog.cluster.metadata.stored_access import (
+    by_key_from_proto,
+    by_key_to_proto,
+    entries_from_proto,
+    entries_to_proto,
+)
 from streamlog.cluster.metadata.stored_topics import topic_from_proto
 from streamlog.cluster.v1 import metadata_pb2 as pb
+
+
+def access_changed_from_proto(message: pb.AccessChanged) -> AccessChanged:
+    """The inverse."""
+    return AccessChanged(
+        entries_from_proto(message.added),
+        entries_from_proto(message.removed),
+        message.decoy_key,
+        message.request_id,
+    )
+
+
+def access_changed_to_proto(
+    value: AccessChanged, message: pb.AccessChanged | None = None
+) -> pb.AccessChanged:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.AccessChanged()
+    message.added.extend(entries_to_proto(value.added))
+    message.removed.extend(entries_to_proto(value.removed))
+    message.decoy_key = value.decoy_key
+    message.request_id = value.request_id
+    return message
 
 
 def add_partitions_from_proto(message: pb.AddPartitions) -> AddPartitions:
@@ -98,6 +129,39 @@ def allocate_producer_ids_to_proto(
         message = pb.AllocateProducerIds()
     message.node_id = value.node_id
     message.count = value.count
+    return message
+
+
+def alter_access_from_proto(message: pb.AlterAccess) -> AlterAccess:
+    """The inverse."""
+    return AlterAccess(
+        entries_from_proto(message.put),
+        entries_from_proto(message.remove),
+        message.replace_users,
+        message.validate_only,
+        message.only_first,
+        message.caller,
+        tuple(message.caller_roles),
+        message.decoy_key,
+        message.request_id,
+    )
+
+
+def alter_access_to_proto(
+    value: AlterAccess, message: pb.AlterAccess | None = None
+) -> pb.AlterAccess:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.AlterAccess()
+    message.put.extend(entries_to_proto(value.put))
+    message.remove.extend(entries_to_proto(value.remove))
+    message.replace_users = value.replace_users
+    message.validate_only = value.validate_only
+    message.only_first = value.only_first
+    message.caller = value.caller
+    message.caller_roles.extend(value.caller_roles)
+    message.decoy_key = value.decoy_key
+    message.request_id = value.request_id
     return message
 
 
@@ -210,6 +274,8 @@ def command_from_proto(message: pb.MetadataCommand) -> Command | None:
             return settle_partitions_from_proto(message.settle_partitions)
         case "raise_cluster_version":
             return raise_cluster_version_from_proto(message.raise_cluster_version)
+        case "alter_access":
+            return alter_access_from_proto(message.alter_access)
         case _:
             return None
 
@@ -249,6 +315,8 @@ def command_to_proto(
             settle_partitions_to_proto(value, message.settle_partitions)
         case RaiseClusterVersion():
             raise_cluster_version_to_proto(value, message.raise_cluster_version)
+        case AlterAccess():
+            alter_access_to_proto(value, message.alter_access)
         case _:
             assert_never(value)
     return message
@@ -333,6 +401,8 @@ def metadata_state_from_proto(message: pb.MetadataSnapshot) -> MetadataState:
         members_version=message.members_version,
         removed_nodes=frozenset(map(NodeId, message.removed_node_ids)),
         cluster_version=message.cluster_version or 1,
+        access=by_key_from_proto(message.access),
+        decoy_key=message.decoy_key,
     )
 
 
@@ -356,6 +426,8 @@ def metadata_state_to_proto(
     message.members_version = value.members_version
     message.removed_node_ids.extend(sorted(value.removed_nodes))
     message.cluster_version = 0 if value.cluster_version == 1 else value.cluster_version
+    message.access.extend(by_key_to_proto(value.access))
+    message.decoy_key = value.decoy_key
     return message
 
 
@@ -676,6 +748,8 @@ def record_from_proto(message: pb.MetadataRecord) -> Record | None:
             return partitions_settled_from_proto(message.partitions_settled)
         case "cluster_version_raised":
             return cluster_version_raised_from_proto(message.cluster_version_raised)
+        case "access_changed":
+            return access_changed_from_proto(message.access_changed)
         case _:
             return None
 
@@ -709,6 +783,8 @@ def record_to_proto(value: Record, message: pb.MetadataRecord | None = None) -> 
             partitions_settled_to_proto(value, message.partitions_settled)
         case ClusterVersionRaised():
             cluster_version_raised_to_proto(value, message.cluster_version_raised)
+        case AccessChanged():
+            access_changed_to_proto(value, message.access_changed)
         case _:
             assert_never(value)
     return message

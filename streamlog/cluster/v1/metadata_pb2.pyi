@@ -1,4 +1,5 @@
 from replication.v1 import membership_pb2 as _membership_pb2
+from streamlog.v1 import access_service_pb2 as _access_service_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -221,7 +222,7 @@ class PartitionReference(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ...) -> None: ...
 
 class MetadataRecord(_message.Message):
-    __slots__ = ("node_registered", "topic_created", "topic_configured", "partitions_added", "topic_deleted", "producer_ids_allocated", "node_condition_set", "node_removed", "controllers_set", "partitions_reassigned", "partitions_settled", "cluster_version_raised")
+    __slots__ = ("node_registered", "topic_created", "topic_configured", "partitions_added", "topic_deleted", "producer_ids_allocated", "node_condition_set", "node_removed", "controllers_set", "partitions_reassigned", "partitions_settled", "cluster_version_raised", "access_changed")
     NODE_REGISTERED_FIELD_NUMBER: _ClassVar[int]
     TOPIC_CREATED_FIELD_NUMBER: _ClassVar[int]
     TOPIC_CONFIGURED_FIELD_NUMBER: _ClassVar[int]
@@ -234,6 +235,7 @@ class MetadataRecord(_message.Message):
     PARTITIONS_REASSIGNED_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_SETTLED_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_RAISED_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_CHANGED_FIELD_NUMBER: _ClassVar[int]
     node_registered: NodeRegistered
     topic_created: TopicCreated
     topic_configured: TopicConfigured
@@ -246,7 +248,8 @@ class MetadataRecord(_message.Message):
     partitions_reassigned: PartitionsReassigned
     partitions_settled: PartitionsSettled
     cluster_version_raised: ClusterVersionRaised
-    def __init__(self, node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., topic_created: _Optional[_Union[TopicCreated, _Mapping]] = ..., topic_configured: _Optional[_Union[TopicConfigured, _Mapping]] = ..., partitions_added: _Optional[_Union[PartitionsAdded, _Mapping]] = ..., topic_deleted: _Optional[_Union[TopicDeleted, _Mapping]] = ..., producer_ids_allocated: _Optional[_Union[ProducerIdsAllocated, _Mapping]] = ..., node_condition_set: _Optional[_Union[NodeConditionSet, _Mapping]] = ..., node_removed: _Optional[_Union[NodeRemoved, _Mapping]] = ..., controllers_set: _Optional[_Union[ControllersSet, _Mapping]] = ..., partitions_reassigned: _Optional[_Union[PartitionsReassigned, _Mapping]] = ..., partitions_settled: _Optional[_Union[PartitionsSettled, _Mapping]] = ..., cluster_version_raised: _Optional[_Union[ClusterVersionRaised, _Mapping]] = ...) -> None: ...
+    access_changed: AccessChanged
+    def __init__(self, node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., topic_created: _Optional[_Union[TopicCreated, _Mapping]] = ..., topic_configured: _Optional[_Union[TopicConfigured, _Mapping]] = ..., partitions_added: _Optional[_Union[PartitionsAdded, _Mapping]] = ..., topic_deleted: _Optional[_Union[TopicDeleted, _Mapping]] = ..., producer_ids_allocated: _Optional[_Union[ProducerIdsAllocated, _Mapping]] = ..., node_condition_set: _Optional[_Union[NodeConditionSet, _Mapping]] = ..., node_removed: _Optional[_Union[NodeRemoved, _Mapping]] = ..., controllers_set: _Optional[_Union[ControllersSet, _Mapping]] = ..., partitions_reassigned: _Optional[_Union[PartitionsReassigned, _Mapping]] = ..., partitions_settled: _Optional[_Union[PartitionsSettled, _Mapping]] = ..., cluster_version_raised: _Optional[_Union[ClusterVersionRaised, _Mapping]] = ..., access_changed: _Optional[_Union[AccessChanged, _Mapping]] = ...) -> None: ...
 
 class TopicSnapshot(_message.Message):
     __slots__ = ("topic_id", "name", "partitions", "overrides", "routing_epoch", "request_id")
@@ -265,7 +268,7 @@ class TopicSnapshot(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., routing_epoch: _Optional[int] = ..., request_id: _Optional[int] = ...) -> None: ...
 
 class MetadataSnapshot(_message.Message):
-    __slots__ = ("format_version", "bootstrap_record", "nodes", "topics", "next_topic_id", "next_group_id", "next_producer_id", "next_metadata_replica_id", "recent_request_ids", "controller_node_ids", "removed_node_ids", "members_version", "cluster_version")
+    __slots__ = ("format_version", "bootstrap_record", "nodes", "topics", "next_topic_id", "next_group_id", "next_producer_id", "next_metadata_replica_id", "recent_request_ids", "controller_node_ids", "removed_node_ids", "members_version", "cluster_version", "access", "decoy_key")
     FORMAT_VERSION_FIELD_NUMBER: _ClassVar[int]
     BOOTSTRAP_RECORD_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
@@ -279,6 +282,8 @@ class MetadataSnapshot(_message.Message):
     REMOVED_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_FIELD_NUMBER: _ClassVar[int]
+    DECOY_KEY_FIELD_NUMBER: _ClassVar[int]
     format_version: int
     bootstrap_record: Founding
     nodes: _containers.RepeatedCompositeFieldContainer[NodeRegistration]
@@ -292,7 +297,9 @@ class MetadataSnapshot(_message.Message):
     removed_node_ids: _containers.RepeatedScalarFieldContainer[int]
     members_version: int
     cluster_version: int
-    def __init__(self, format_version: _Optional[int] = ..., bootstrap_record: _Optional[_Union[Founding, _Mapping]] = ..., nodes: _Optional[_Iterable[_Union[NodeRegistration, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[TopicSnapshot, _Mapping]]] = ..., next_topic_id: _Optional[int] = ..., next_group_id: _Optional[int] = ..., next_producer_id: _Optional[int] = ..., next_metadata_replica_id: _Optional[int] = ..., recent_request_ids: _Optional[_Iterable[int]] = ..., controller_node_ids: _Optional[_Iterable[int]] = ..., removed_node_ids: _Optional[_Iterable[int]] = ..., members_version: _Optional[int] = ..., cluster_version: _Optional[int] = ...) -> None: ...
+    access: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
+    decoy_key: bytes
+    def __init__(self, format_version: _Optional[int] = ..., bootstrap_record: _Optional[_Union[Founding, _Mapping]] = ..., nodes: _Optional[_Iterable[_Union[NodeRegistration, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[TopicSnapshot, _Mapping]]] = ..., next_topic_id: _Optional[int] = ..., next_group_id: _Optional[int] = ..., next_producer_id: _Optional[int] = ..., next_metadata_replica_id: _Optional[int] = ..., recent_request_ids: _Optional[_Iterable[int]] = ..., controller_node_ids: _Optional[_Iterable[int]] = ..., removed_node_ids: _Optional[_Iterable[int]] = ..., members_version: _Optional[int] = ..., cluster_version: _Optional[int] = ..., access: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., decoy_key: _Optional[bytes] = ...) -> None: ...
 
 class RegisterNode(_message.Message):
     __slots__ = ("cluster_id_high", "cluster_id_low", "node", "lost_metadata_replica_id")
@@ -495,7 +502,7 @@ class SettlePartitions(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[SettledGroup, _Mapping]]] = ...) -> None: ...
 
 class MetadataCommand(_message.Message):
-    __slots__ = ("register_node", "create_topic", "alter_topic", "add_partitions", "delete_topic", "allocate_producer_ids", "set_node_condition", "remove_node", "set_controllers", "reassign_partitions", "set_replication_factor", "renew_replica", "settle_partitions", "raise_cluster_version")
+    __slots__ = ("register_node", "create_topic", "alter_topic", "add_partitions", "delete_topic", "allocate_producer_ids", "set_node_condition", "remove_node", "set_controllers", "reassign_partitions", "set_replication_factor", "renew_replica", "settle_partitions", "raise_cluster_version", "alter_access")
     REGISTER_NODE_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     ALTER_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -510,6 +517,7 @@ class MetadataCommand(_message.Message):
     RENEW_REPLICA_FIELD_NUMBER: _ClassVar[int]
     SETTLE_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     RAISE_CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    ALTER_ACCESS_FIELD_NUMBER: _ClassVar[int]
     register_node: RegisterNode
     create_topic: CreateTopic
     alter_topic: AlterTopic
@@ -524,4 +532,39 @@ class MetadataCommand(_message.Message):
     renew_replica: RenewReplica
     settle_partitions: SettlePartitions
     raise_cluster_version: RaiseClusterVersion
-    def __init__(self, register_node: _Optional[_Union[RegisterNode, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., alter_topic: _Optional[_Union[AlterTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., allocate_producer_ids: _Optional[_Union[AllocateProducerIds, _Mapping]] = ..., set_node_condition: _Optional[_Union[SetNodeCondition, _Mapping]] = ..., remove_node: _Optional[_Union[RemoveNode, _Mapping]] = ..., set_controllers: _Optional[_Union[SetControllers, _Mapping]] = ..., reassign_partitions: _Optional[_Union[ReassignPartitions, _Mapping]] = ..., set_replication_factor: _Optional[_Union[SetReplicationFactor, _Mapping]] = ..., renew_replica: _Optional[_Union[RenewReplica, _Mapping]] = ..., settle_partitions: _Optional[_Union[SettlePartitions, _Mapping]] = ..., raise_cluster_version: _Optional[_Union[RaiseClusterVersion, _Mapping]] = ...) -> None: ...
+    alter_access: AlterAccess
+    def __init__(self, register_node: _Optional[_Union[RegisterNode, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., alter_topic: _Optional[_Union[AlterTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., allocate_producer_ids: _Optional[_Union[AllocateProducerIds, _Mapping]] = ..., set_node_condition: _Optional[_Union[SetNodeCondition, _Mapping]] = ..., remove_node: _Optional[_Union[RemoveNode, _Mapping]] = ..., set_controllers: _Optional[_Union[SetControllers, _Mapping]] = ..., reassign_partitions: _Optional[_Union[ReassignPartitions, _Mapping]] = ..., set_replication_factor: _Optional[_Union[SetReplicationFactor, _Mapping]] = ..., renew_replica: _Optional[_Union[RenewReplica, _Mapping]] = ..., settle_partitions: _Optional[_Union[SettlePartitions, _Mapping]] = ..., raise_cluster_version: _Optional[_Union[RaiseClusterVersion, _Mapping]] = ..., alter_access: _Optional[_Union[AlterAccess, _Mapping]] = ...) -> None: ...
+
+class AlterAccess(_message.Message):
+    __slots__ = ("put", "remove", "replace_users", "validate_only", "only_first", "caller", "caller_roles", "decoy_key", "request_id")
+    PUT_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_FIELD_NUMBER: _ClassVar[int]
+    REPLACE_USERS_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    ONLY_FIRST_FIELD_NUMBER: _ClassVar[int]
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    CALLER_ROLES_FIELD_NUMBER: _ClassVar[int]
+    DECOY_KEY_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    put: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
+    remove: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
+    replace_users: bool
+    validate_only: bool
+    only_first: bool
+    caller: str
+    caller_roles: _containers.RepeatedScalarFieldContainer[str]
+    decoy_key: bytes
+    request_id: int
+    def __init__(self, put: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., remove: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., replace_users: bool = ..., validate_only: bool = ..., only_first: bool = ..., caller: _Optional[str] = ..., caller_roles: _Optional[_Iterable[str]] = ..., decoy_key: _Optional[bytes] = ..., request_id: _Optional[int] = ...) -> None: ...
+
+class AccessChanged(_message.Message):
+    __slots__ = ("added", "removed", "decoy_key", "request_id")
+    ADDED_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
+    DECOY_KEY_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    added: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
+    removed: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
+    decoy_key: bytes
+    request_id: int
+    def __init__(self, added: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., decoy_key: _Optional[bytes] = ..., request_id: _Optional[int] = ...) -> None: ...

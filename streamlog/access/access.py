@@ -1,0 +1,104 @@
+"""Composes and starts one node's access control."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from replication.ports import Clock, Random
+from replication.transport.tasks import TaskOwner
+from streamlog.access.audit import JOIN_MS, Audit
+from streamlog.access.authenticator import Authenticator
+from streamlog.access.control import AccessControl
+from streamlog.access.login import Logins
+from streamlog.access.ports import AccessPorts
+from streamlog.access.quotas import Quotas
+from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.intervals import run_rounds
+from streamlog.cluster.metadata.records import AlterAccess
+from streamlog.model.access.entries import ROLE, Acl, Operation, ResourceType, RoleMember, User
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.live import LiveSettings
+
+ADMIN: Final = "admin"
+"""The first user, and its role."""
+EXPIRY_CHECK_MS: Final = 1_000
+"""So long a stream may outlive its JWT or API key."""
+RETRY_MS: Final = 200
+
+_LOG = logging.getLogger(__name__)
+
+
+class Access:
+    """The parts, from the node's start to its stop."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        cluster: Cluster,
+        clock: Clock,
+        random: Random,
+        ports: AccessPorts,
+        on_failure: Callable[[Exception], None],
+    ) -> None:
+        """`on_failure` hears of a defect after which logins would not expire any more."""
+        config, view = settings.now, cluster.view
+        self._cluster, self._ports, self._on_failure = cluster, ports, on_failure
+        self._is_on = config.authentication != "off"
+        self._audit = Audit(config.node_id, clock, ports.audit)
+        self._authenticator = Authenticator(view, clock, random, ports, self._audit)
+        self._tasks = TaskOwner(self._task_failed)
+        self.quotas = Quotas(view, clock)
+        self.logins = Logins(settings, view, random, self._authenticator, self._audit)
+        self.control = AccessControl(
+            config.authentication, view, self._authenticator, self.quotas, self._audit
+        )
+
+    async def start(self) -> None:
+        """Returns when users can log in."""
+        if self._is_on:
+            await self._cluster.caught_up.wait()
+            self._tasks.start(run_rounds(self._expire, lambda: EXPIRY_CHECK_MS), "expiry of logins")
+        if self._is_on or self._ports.audit is not None:
+            self._tasks.start(run_rounds(self._tidy, lambda: JOIN_MS), "audit")
+        if self._ports.admin_credentials:
+            await self._create_admin()
+        elif self._is_on and not self._cluster.view.policy.users:
+            _LOG.warning("no_admin", extra={"reason": "set admin.password.file on a node"})
+        self._authenticator.ready = True
+
+    async def stop(self) -> None:
+        """Nobody logs in any more."""
+        self._authenticator.ready = False
+        await self._tasks.stop()
+        self._audit.flush()
+
+    async def _create_admin(self) -> None:
+        """Only in a cluster that never had users: a restart must not bring back what was revoked."""
+        user = User(ADMIN, self._ports.admin_credentials)
+        rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in ResourceType)
+        command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *rights), only_first=True)
+        while (state := self._cluster.view.state) is None or not state.decoy_key:
+            try:
+                change, _ = await self._cluster.operations.alter_access(command)
+            except StreamlogError as error:
+                _LOG.warning("no_admin", extra={"reason": error.message})
+                if not error.reason.info.retriable and not error.reason.info.indefinite:
+                    return
+                await asyncio.sleep(RETRY_MS / 1_000)
+            else:
+                if change.added:
+                    _LOG.info("admin_created")
+
+    async def _expire(self) -> None:
+        self.control.check_streams()
+
+    async def _tidy(self) -> None:
+        self._audit.flush()
+        self.quotas.forget_idle()
+
+    def _task_failed(self, error: BaseException) -> None:
+        if isinstance(error, Exception):
+            self._on_failure(error)

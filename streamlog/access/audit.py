@@ -1,0 +1,111 @@
+"""What goes into the audit log: logins, refusals and changes. Refusals go to the node's log, too.
+
+Every change has its line. Of equal logins and refusals the first of a minute is written at once, and the
+number of the others at its end; so a caller can neither fill the disk nor hide what others do.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
+from itertools import islice
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from replication.ports import Call, Clock
+
+JOIN_MS: Final = 60_000
+DISTINCT_MAX: Final = 1_000
+"""Events of one kind and principal in a minute; further ones are only counted."""
+TEXT_CHARACTERS_MAX: Final = 600
+ITEMS_MAX: Final = 1_000
+"""Of a list in a request."""
+
+_Fields = tuple[tuple[str, str], ...]
+_LOG = logging.getLogger(__name__)
+
+
+def address_of(call: Call) -> str:
+    """The caller's host, without the port."""
+    return call.peer.rpartition(":")[0] or call.peer
+
+
+class Audit:
+    """Of one node."""
+
+    def __init__(
+        self, node_id: int, clock: Clock, write: Callable[[Mapping[str, object]], None] | None
+    ) -> None:
+        self._node_id, self._clock, self._sink = node_id, clock, write
+        self._repeats: dict[tuple[str, str], Counter[_Fields]] = {}
+
+    def login(self, call: Call, principal: str, mechanism: str, key_id: str) -> None:
+        """A caller proved who it is."""
+        self._joined("login", call, principal=principal, mechanism=mechanism, key_id=key_id)
+
+    def refusal(self, event: str, call: Call, principal: str, reason: str) -> None:
+        """`reason` may say more than the caller is told."""
+        fields = self._joined(event, call, principal=principal, method=call.method, reason=reason)
+        if fields:
+            _LOG.warning("access_refused", extra=dict(fields))
+
+    def change(self, call: Call, request: Message, outcome: str) -> None:
+        """A call that changes something has ended."""
+        if self._sink is not None and not any(
+            getattr(request, preview, False) for preview in ("validate_only", "dry_run")
+        ):
+            fields = _fields(call, principal=str(call.principal), method=call.method)
+            self._write("change", fields, request=_plain(request), outcome=outcome)
+
+    def flush(self) -> None:
+        """A minute is over."""
+        repeats, self._repeats = self._repeats, {}
+        for (event, _), counts in repeats.items():
+            for fields, count in counts.items():
+                if count:
+                    self._write(event, fields, repeated=count)
+
+    def _joined(self, event: str, call: Call, principal: str, **values: str) -> _Fields:
+        """The fields, if they were written."""
+        fields = _fields(call, principal=principal, **values)
+        counts = self._repeats.setdefault((event, principal), Counter())
+        if fields in counts or len(counts) >= DISTINCT_MAX:
+            counts[fields if fields in counts else (("principal", principal),)] += 1
+            return ()
+        counts[fields] = 0
+        self._write(event, fields, client_id=call.client_id[:TEXT_CHARACTERS_MAX])
+        return fields
+
+    def _write(self, event: str, fields: _Fields, **more: object) -> None:
+        if self._sink is not None:
+            moment = datetime.fromtimestamp(self._clock.wall_ms() / 1_000, UTC)
+            time = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+            self._sink(
+                {"time": time, "event": event, "node_id": self._node_id, **dict(fields), **more}
+            )
+
+
+def _fields(call: Call, **values: str) -> _Fields:
+    values |= {"listener": call.listener, "address": address_of(call)}
+    return tuple((key, value[:TEXT_CHARACTERS_MAX]) for key, value in values.items() if value)
+
+
+def _plain(value: Any, field: Any = None) -> object:
+    """A request as JSON, bounded, and without its fields of bytes: all secrets are in those."""
+    match value:
+        case Message():
+            shown = (pair for pair in value.ListFields() if pair[0].type != pair[0].TYPE_BYTES)
+            return {field.name: _plain(part, field) for field, part in shown}
+        case str():
+            return value[:TEXT_CHARACTERS_MAX]
+        case int():
+            named = field.enum_type and field.enum_type.values_by_number.get(value)
+            return named.name if named else value
+        case Mapping():
+            return {_plain(key): _plain(value[key]) for key in sorted(islice(value, ITEMS_MAX))}
+        case _:
+            rest = [f"and {len(value) - ITEMS_MAX} more"] if len(value) > ITEMS_MAX else []
+            return [*(_plain(item, field) for item in value[:ITEMS_MAX]), *rest]

@@ -1,0 +1,197 @@
+"""Who makes a call: by its session token, API key, JWT or client certificate.
+
+A session token is "sls_MECHANISM:USER:EXPIRY:MAC". The MAC covers the user's stored key, so the token
+ends with the password; its key is in this process alone, so no disk or backup lets anybody make one
+(docs/adr/0029-logins-and-acls.md). Only JWTs are dear enough to be cached.
+
+Invariant: `verify` judges by the metadata of this moment; nothing that it says is remembered.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, TypeVar
+
+from replication.ports import Call, Clock, PrincipalKind, Random
+from streamlog.access.audit import Audit
+from streamlog.access.ports import AccessPorts, Claims, KeysUnavailable, TokenRefused
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import API_KEY, OIDC, USER, ApiKey, token_hash
+from streamlog.model.access.scram import ScramCredential
+from streamlog.model.errors import Reason, StreamlogError
+
+SESSION: Final = "sls_"
+REMEMBERED_MAX: Final = 10_000
+"""JWTs that were verified, and connections whose login is in the audit log."""
+_TOLD: Final = {
+    Reason.AUTHENTICATION_REQUIRED: "the cluster serves only those who log in",
+    Reason.AUTHENTICATION_FAILED: "the credentials are wrong, have expired or were revoked",
+    Reason.SESSION_EXPIRED: "the session has ended; log in again",
+    Reason.AUTHENTICATION_UNAVAILABLE: "the node does not have the keys of the OpenID provider",
+}
+"""All that callers learn."""
+
+KeyT = TypeVar("KeyT")
+ValueT = TypeVar("ValueT")
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """A user, and what it proved that with."""
+
+    user: str
+    mechanism: str
+    proof: ScramCredential | ApiKey | Claims | None = None
+    """None: a client certificate."""
+
+    @property
+    def given_roles(self) -> tuple[str, ...]:
+        """By the OpenID provider."""
+        return self.proof.roles if isinstance(self.proof, Claims) else ()
+
+
+class Authenticator:
+    """Of one node. Refusals are StreamlogError, and are audited here."""
+
+    def __init__(
+        self, view: ClusterView, clock: Clock, random: Random, ports: AccessPorts, audit: Audit
+    ) -> None:
+        self._view, self._clock, self._random = view, clock, random
+        self._verify_jwt, self._audit = ports.verify_jwt, audit
+        self._jwts: dict[bytes, Claims] = {}
+        self._audited: dict[tuple[str, str, str, str], None] = {}
+        self.ready = False
+        """The view has all that was revoked while the node was down."""
+
+    def check_ready(self) -> None:
+        """Raises METADATA_UNAVAILABLE."""
+        if not self.ready:
+            raise StreamlogError(
+                Reason.METADATA_UNAVAILABLE,
+                "the node has not joined its cluster yet, or is stopping",
+                retry_after_ms=200,
+            )
+
+    async def identify(self, call: Call) -> Identity:
+        """A token goes before a certificate, and a wrong one is not made up for by it."""
+        if not has_credentials(call):
+            raise self.refusal(call, "no credentials", told=Reason.AUTHENTICATION_REQUIRED)
+        self.check_ready()
+        scheme, _, token = call.authorization.partition(" ")
+        if not call.authorization:
+            identity = Identity(call.principal.name, "certificate")
+        elif scheme.lower() != "bearer" or not token.isascii():
+            raise self.refusal(call, "the authorization is no bearer token")
+        elif token.startswith(SESSION):
+            return self._of_session(call, token)
+        elif token.startswith(API_KEY):
+            identity = self._of_api_key(call, token)
+        else:
+            identity = await self._of_jwt(call, token)
+        self.verify(call, identity)
+        key_id = identity.proof.key_id if isinstance(identity.proof, ApiKey) else ""
+        if (login := (call.peer, identity.user, identity.mechanism, key_id)) not in self._audited:
+            _remember(self._audited, login, None)
+            self._audit.login(call, USER + identity.user, identity.mechanism, key_id)
+        return identity
+
+    def verify(self, call: Call, identity: Identity) -> None:
+        """Raises unless it still holds."""
+        policy, user = self._view.policy, identity.user
+        match identity.proof:
+            case Claims() as claims:
+                if claims.expires_at_ms <= self._clock.wall_ms():
+                    raise self.refusal(call, "the JWT has expired", user, Reason.SESSION_EXPIRED)
+                if not claims.is_trusted():
+                    why = "the key of the JWT was withdrawn"
+                    raise self.refusal(call, why, user, Reason.SESSION_EXPIRED)
+            case _ if user not in policy.users:
+                raise self.refusal(call, "there is no such user", user)
+            case ScramCredential() as credential:
+                if credential not in policy.users[user].credentials:
+                    raise self.refusal(call, "the password was changed", user)
+            case ApiKey() as proved:
+                key = policy.api_keys.get(proved.key_id)
+                if key is None or (key.user, key.token_hash) != (user, proved.token_hash):
+                    raise self.refusal(call, f"the {proved.key} was deleted", user)
+                if key.expires_at_ms and key.expires_at_ms <= self._clock.wall_ms():
+                    raise self.refusal(call, f"the {key.key} has expired", user)
+
+    def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
+        """As it is stored."""
+        known = self._view.policy.users.get(user)
+        for credential in known.credentials if known else ():
+            if credential.mechanism == mechanism:
+                return credential
+        return None
+
+    def session_token(self, user: str, credential: ScramCredential, lifetime_ms: int) -> str:
+        """For a user that proved its password."""
+        expiry_ms = int(self._clock.monotonic_ms()) + lifetime_ms
+        text = f"{SESSION}{credential.mechanism}:{user}:{expiry_ms}"
+        return f"{text}:{self._mac(text, credential)}"
+
+    def refusal(
+        self, call: Call, why: str, user: str = "", told: Reason = Reason.AUTHENTICATION_FAILED
+    ) -> StreamlogError:
+        """The operator learns why, the caller does not."""
+        self._audit.refusal("login_refused", call, user and USER + user, why)
+        return StreamlogError(told, _TOLD[told])
+
+    @cached_property
+    def _session_key(self) -> bytes:
+        return self._random.getrandbits(256).to_bytes(32)
+
+    def _mac(self, text: str, credential: ScramCredential | None) -> str:
+        signed = f"{text}:{credential.stored_key.hex() if credential else ''}".encode()
+        return hashlib.blake2b(signed, key=self._session_key, digest_size=32).hexdigest()
+
+    def _of_session(self, call: Call, token: str) -> Identity:
+        text, _, mac = token.rpartition(":")
+        mechanism, _, rest = text.removeprefix(SESSION).partition(":")
+        user, _, expiry_ms = rest.partition(":")
+        credential = self.credential_of(user, mechanism)
+        if not hmac.compare_digest(mac, self._mac(text, credential)) or credential is None:
+            why = "the session token is not of this process, or of a former password"
+            raise self.refusal(call, why, told=Reason.SESSION_EXPIRED)
+        if int(expiry_ms) <= self._clock.monotonic_ms():
+            raise self.refusal(call, "the session has expired", user, Reason.SESSION_EXPIRED)
+        return Identity(user, mechanism, credential)
+
+    def _of_api_key(self, call: Call, token: str) -> Identity:
+        hashed = token_hash(token)
+        key = self._view.policy.api_keys.get(token.removeprefix(API_KEY).partition("_")[0])
+        if key is None:
+            raise self.refusal(call, "there is no such API key")
+        if not hmac.compare_digest(hashed, key.token_hash):
+            raise self.refusal(call, f"wrong secret for the {key.key}", key.user)
+        return Identity(key.user, "API key", key)
+
+    async def _of_jwt(self, call: Call, token: str) -> Identity:
+        if self._verify_jwt is None:
+            raise self.refusal(call, "the token is no API key, and oidc.issuer is not set")
+        claims = self._jwts.get(hashed := token_hash(token))
+        if claims is None or not claims.is_trusted():
+            try:
+                claims = await self._verify_jwt(token, self._clock.wall_ms())
+            except TokenRefused as error:
+                raise self.refusal(call, str(error)) from None
+            except KeysUnavailable as error:
+                told = Reason.AUTHENTICATION_UNAVAILABLE
+                raise self.refusal(call, str(error), told=told) from None
+            _remember(self._jwts, hashed, claims)
+        return Identity(OIDC + claims.user, "OIDC", claims)
+
+
+def has_credentials(call: Call) -> bool:
+    """The caller says that it is a user."""
+    return bool(call.authorization) or call.principal.kind is PrincipalKind.USER
+
+
+def _remember(memory: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
+    if len(memory) >= REMEMBERED_MAX:
+        del memory[next(iter(memory))]
+    memory[key] = value

@@ -1,0 +1,235 @@
+"""Puts a service under its rules: each call is authenticated, held to its quotas, authorized, and audited.
+
+| `authentication` | a node | a caller with credentials | one without |
+|---|---|---|---|
+| off | everything | everything | everything |
+| optional | everything | what its ACLs allow | everything |
+| required | everything | what its ACLs allow | methods for anybody |
+
+Invariant: when the view shows a revocation, the streams that it concerns pass no further message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from dataclasses import replace
+from functools import cache, partial
+from typing import Final
+
+from google.protobuf import descriptor_pool, message_factory
+from google.protobuf.message import Message
+
+from replication.errors import invariant
+from replication.ports import (
+    Call,
+    CallFailed,
+    Principal,
+    PrincipalKind,
+    ServerStream,
+    Service,
+    StreamHandler,
+    UnaryHandler,
+)
+from streamlog.access.audit import Audit
+from streamlog.access.authenticator import Authenticator, has_credentials
+from streamlog.access.permit import UserPermit
+from streamlog.access.quotas import Quotas
+from streamlog.cluster.calls import decoded, reason_of, to_call_failed
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import USER
+from streamlog.model.access.rules import RULES, Callers, Rule, Usage
+from streamlog.model.errors import Reason, StreamlogError
+
+STREAMS_PER_USER_MAX: Final = 9_000
+"""Fewer than a listener serves at a time, so that an administrator still gets in."""
+
+
+class AccessControl:
+    """Of one node."""
+
+    def __init__(
+        self,
+        authentication: str,
+        view: ClusterView,
+        authenticator: Authenticator,
+        quotas: Quotas,
+        audit: Audit,
+    ) -> None:
+        self._is_on, self._is_required = authentication != "off", authentication == "required"
+        self._view, self._authenticator = view, authenticator
+        self._quotas, self._audit = quotas, audit
+        self._streams: dict[_UserStream, None] = {}
+        self._stream_counts: Counter[str] = Counter()
+        view.on_policy_changed(partial(self.check_streams, rights=True))
+
+    def guarded(self, service: Service) -> Service:
+        """The same service under its rules; a method without one is a defect, and raises."""
+        rules = RULES.get(service.name, {})
+        unary, streams = dict(service.unary), dict(service.streams)
+        for name in (*unary, *streams):
+            invariant(name in rules, "a method has no rule", service=service.name, method=name)
+        for name, handler in service.unary.items():
+            if rules[name].usage is Usage.CHANGE:
+                unary[name] = partial(self._audited, handler)
+        if self._is_on:
+            unary = {name: partial(self._call, rules[name], unary[name]) for name in unary}
+            streams = {name: partial(self._serve, rules[name], streams[name]) for name in streams}
+        admit = partial(self._admit, service.name) if self._is_required else None
+        return replace(service, unary=unary, streams=streams, admit=admit)
+
+    def check_streams(self, *, rights: bool = False) -> None:
+        """End those whose login does not hold any more, and with `rights` those that lost one."""
+        for stream in self._streams:
+            if stream.refusal is None:
+                try:
+                    self._authenticator.verify(stream.call, stream.permit.identity)
+                    if rights:
+                        stream.permit.check_again()
+                except StreamlogError as error:
+                    stream.end(to_call_failed(error))
+
+    def _is_exempt(self, rule: Rule, call: Call) -> bool:
+        if rule.callers is Callers.ANYBODY or call.principal.kind is PrincipalKind.NODE:
+            return True
+        return not self._is_required and not has_credentials(call)
+
+    async def _admit(self, service: str, call: Call) -> bool:
+        if self._is_exempt(RULES[service][call.method.rpartition("/")[2]], call):
+            return call.principal.kind is PrincipalKind.NODE
+        try:
+            await self._authenticator.identify(call)
+        except StreamlogError as error:
+            raise to_call_failed(error) from None
+        return True
+
+    async def _enter(self, rule: Rule, call: Call, size_bytes: int) -> tuple[Call, UserPermit]:
+        """The call as its handler gets it. Raises StreamlogError."""
+        identity = await self._authenticator.identify(call)
+        user, quotas = identity.user, self._quotas
+        if quotas.apply_to(user):
+            await quotas.take_soon(user, Usage.CALL, 1)
+            if rule.usage is Usage.CHANGE:
+                await quotas.take_soon(user, Usage.CHANGE, 1)
+            elif rule.usage is Usage.PRODUCE and size_bytes:
+                await quotas.take_soon(user, Usage.PRODUCE, size_bytes)
+            self._authenticator.verify(call, identity)  # Time has passed.
+        if rule.callers is Callers.NODES:
+            why = "only a node's certificate may call this, on the port for nodes"
+            self._audit.refusal("access_denied", call, USER + user, why)
+            raise StreamlogError(Reason.PERMISSION_DENIED, f"{why}: give --node-certs-dir")
+        permit = UserPermit(call, identity, rule, self._view, self._audit)
+        principal = Principal(PrincipalKind.USER, user)
+        return replace(call, principal=principal, authorization="", permit=permit), permit
+
+    async def _call(self, rule: Rule, handler: UnaryHandler, call: Call, request: bytes) -> bytes:
+        if not self._is_exempt(rule, call):
+            try:
+                call, permit = await self._enter(rule, call, len(request))
+                if rule.needs:
+                    permit.check_request(_parsed(call, request))
+            except StreamlogError as error:
+                raise to_call_failed(error) from None
+        return await handler(call, request)
+
+    async def _serve(self, rule: Rule, handler: StreamHandler, stream: ServerStream) -> None:
+        if self._is_exempt(rule, stream.call):
+            await handler(stream)
+            return
+        try:
+            call, permit = await self._enter(rule, stream.call, 0)
+        except StreamlogError as error:
+            raise to_call_failed(error) from None
+        user, counts = permit.identity.user, self._stream_counts
+        if counts[user] >= STREAMS_PER_USER_MAX:
+            why = f"{user} has {counts[user]} streams at this node, and may have no more"
+            raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
+        guarded = _UserStream(stream, call, rule, permit, self._quotas)
+        self._streams[guarded] = None
+        counts[user] += 1
+        try:
+            await guarded.run(handler)
+        finally:
+            del self._streams[guarded]
+            counts[user] -= 1
+            if not counts[user]:
+                del counts[user]
+
+    async def _audited(self, handler: UnaryHandler, call: Call, request: bytes) -> bytes:
+        outcome = "UNKNOWN"  # A call that is given up may still take effect.
+        try:
+            response = await handler(call, request)
+            outcome = "OK"
+            return response
+        except CallFailed as failure:
+            outcome = reason_of(failure)
+            raise
+        finally:
+            if outcome != Reason.MALFORMED_MESSAGE.name:
+                self._audit.change(call, _parsed(call, request), outcome)
+
+
+class _UserStream:
+    """`replication.ports.ServerStream`: checked, throttled, and ended by a revocation."""
+
+    def __init__(
+        self, stream: ServerStream, call: Call, rule: Rule, permit: UserPermit, quotas: Quotas
+    ) -> None:
+        self.call, self.permit = call, permit
+        self.refusal: CallFailed | None = None
+        self._stream, self._rule, self._quotas = stream, rule, quotas
+        self._user = permit.identity.user
+        self._running = asyncio.timeout(None)
+        """Made to expire, which interrupts the handler wherever it waits."""
+
+    async def run(self, handler: StreamHandler) -> None:
+        try:
+            async with self._running:
+                await handler(self)
+        except Exception:
+            if self.refusal is None:
+                raise
+        self._check_open()
+
+    def end(self, refusal: CallFailed) -> None:
+        self.refusal = refusal
+        self._running.reschedule(asyncio.get_running_loop().time())
+
+    async def receive(self) -> bytes | None:
+        if (message := await self._stream.receive()) is None:
+            return None
+        # A member's heartbeats never wait: that would cost it its partitions.
+        if self._rule.usage is not Usage.CALL and self._quotas.apply_to(self._user):
+            await self._quotas.take(self._user, Usage.CALL, 1)
+            if self._rule.usage is Usage.PRODUCE:
+                await self._quotas.take(self._user, Usage.PRODUCE, len(message))
+        self._check_open()
+        if self._rule.needs:
+            try:
+                self.permit.check_request(_parsed(self.call, message))
+            except StreamlogError as error:
+                self.end(to_call_failed(error))
+            except CallFailed as malformed:
+                self.end(malformed)
+            self._check_open()
+        return message
+
+    async def send(self, message: bytes) -> None:
+        if self._rule.usage is Usage.FETCH and self._quotas.apply_to(self._user):
+            await self._quotas.take(self._user, Usage.FETCH, len(message))
+        self._check_open()
+        await self._stream.send(message)
+
+    def _check_open(self) -> None:
+        if self.refusal is not None:
+            raise self.refusal
+
+
+def _parsed(call: Call, request: bytes) -> Message:
+    return decoded(_request_class(call.method), request)
+
+
+@cache
+def _request_class(method: str) -> type[Message]:
+    found = descriptor_pool.Default().FindMethodByName(method[1:].replace("/", "."))
+    return message_factory.GetMessageClass(found.input_type)

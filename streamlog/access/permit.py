@@ -1,0 +1,153 @@
+"""What one call of a user may do: its method's rule, applied to the resources that it names.
+
+Invariant: a decision is remembered only together with the policy that made it.
+Invariant: a refusal is the same whether a name exists or not, and tells no name for an id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from consumer_groups.errors import GroupError
+from consumer_groups.patterns import literal_prefixes
+from replication.errors import invariant
+from replication.ports import Call, Permit
+from streamlog.access.audit import Audit
+from streamlog.access.authenticator import Identity
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import ANY, USER, resource_text
+from streamlog.model.access.policy import Policy
+from streamlog.model.access.rules import Right, Rule
+from streamlog.model.errors import Reason, StreamlogError
+
+ALLOWED_MAX: Final = 10_000
+"""Resources that a call remembers."""
+NAME_CHARACTERS_MAX: Final = 255
+
+
+class UserPermit(Permit):
+    """Refusals are StreamlogError, and are audited here."""
+
+    def __init__(
+        self, call: Call, identity: Identity, rule: Rule, view: ClusterView, audit: Audit
+    ) -> None:
+        self.identity = identity
+        self._call, self._rule, self._view, self._audit = call, rule, view, audit
+        self._policy: Policy | None = None
+        self._principals: list[str] = []
+        self._allowed: set[str | int] = set()
+        self._needed: dict[Right, list[str | int]] = {}
+        """What the call named last; a stream goes on only while it has these rights."""
+        self._changed: Callable[[], None] | None = None
+
+    def allows(self, resource: str | int) -> bool:
+        if self._policy is self._view.policy and resource in self._allowed:
+            return True
+        name = self._name_of(resource)
+        if name is None or not self._has(self._each, name):
+            return False
+        if len(self._allowed) < ALLOWED_MAX and len(name) <= NAME_CHARACTERS_MAX:
+            self._allowed.add(resource)
+        return True
+
+    def require(self, resource: str | int) -> None:
+        if not self.allows(resource):
+            raise self._denial(self._each, resource)
+
+    def watch(self, changed: Callable[[], None]) -> None:
+        self._changed = changed
+
+    def check_request(self, request: Message) -> None:
+        """Raises unless the user has all that the rule needs for it."""
+        for right in self._rule.needs:
+            if resources := _resources(right, request):
+                self._check(right, resources)
+                self._needed[right] = resources
+
+    def check_again(self) -> None:
+        """The policy has changed. Raises when the call must end."""
+        for right, resources in self._needed.items():
+            self._check(right, resources)
+        if self._changed is not None:
+            self._changed()
+
+    @property
+    def _each(self) -> Right:
+        invariant(self._rule.each is not None, "no rule for entries", method=self._call.method)
+        assert self._rule.each is not None
+        return self._rule.each
+
+    def _check(self, right: Right, resources: Iterable[str | int]) -> None:
+        state = self._view.state
+        for resource in resources:
+            if (name := self._name_of(resource)) is not None:
+                if not self._has(right, name):
+                    raise self._denial(right, resource)
+            elif state is None or int(resource) >= state.next_topic_id:
+                # The handler might know it a moment later. Of a deleted one it says so itself.
+                raise StreamlogError(
+                    Reason.METADATA_UNAVAILABLE,
+                    f"this node knows no topic with the id {resource} yet",
+                    retry_after_ms=200,
+                )
+
+    def _name_of(self, resource: str | int) -> str | None:
+        if isinstance(resource, str):
+            return resource
+        topic = self._view.topic_by_id(resource)
+        return None if topic is None else topic.name
+
+    def _has(self, right: Right, name: str) -> bool:
+        policy = self._view.policy
+        if policy is not self._policy:
+            self._policy, self._allowed = policy, set()
+            self._principals = policy.principals_of(self.identity.user, self.identity.given_roles)
+        return policy.decide(
+            self._principals, right.operation, right.resource_type, name, prefixed=right.is_pattern
+        ).allowed
+
+    def _denial(self, right: Right, resource: str | int) -> StreamlogError:
+        if (name := self._name_of(resource)) is None:
+            return StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {resource}")
+        name, principal = name[:NAME_CHARACTERS_MAX], USER + self.identity.user
+        what = resource_text(right.resource_type, name, prefixed=right.is_pattern)
+        denied = f"may not {right.operation.name}"
+        self._audit.refusal("access_denied", self._call, principal, f"{denied} {what}")
+        if isinstance(resource, int):
+            name, what = "", f"the topic with the id {resource}"
+        because = ", which its pattern may match" if right.is_pattern else ""
+        return StreamlogError(
+            Reason.PERMISSION_DENIED,
+            f"{principal} {denied} {what}{because}",
+            {
+                "principal": principal,
+                "operation": right.operation.name,
+                "resource_type": right.resource_type.name,
+                "name": name,
+            },
+        )
+
+
+def _resources(right: Right, request: Message) -> list[str | int]:
+    """That the request names for this right, each once."""
+    if not right.field:
+        return [ANY]
+    values: list[Any] = [request]
+    for name in right.field.split("."):
+        values = [value for message in values for value in _values(message, name)]
+    if right.is_pattern:
+        try:
+            values = [prefix for text in values if text for prefix in literal_prefixes(text)]
+        except GroupError:
+            return []  # The handler refuses it, and says why.
+    return list(dict.fromkeys(values))
+
+
+def _values(message: Message, name: str) -> Iterable[Any]:
+    value = getattr(message, name)
+    if isinstance(value, Message):
+        return (value,) if message.HasField(name) else ()
+    return (value,) if isinstance(value, str | int) else value

@@ -1,0 +1,101 @@
+"""AccessService: changes go to the cluster, answers come from this node's view of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+from replication.ports import Call, StreamHandler
+from streamlog.access.permit import UserPermit
+from streamlog.broker.page_tokens import decode_token, encode_token, page_size
+from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.metadata.access import check_user
+from streamlog.cluster.metadata.records import AlterAccess
+from streamlog.cluster.metadata.stored_access import entries_from_proto, entries_to_proto
+from streamlog.model.access.entries import OPERATIONS, AccessEntry, ResourceType, without_secrets
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.v1 import access_service_pb2 as pb
+from streamlog.v1.access_service_mapping import access_decision_to_proto
+
+ENTRIES_PER_CALL_MAX: Final = 1_000
+DECISIONS_MAX: Final = 10_000
+
+
+class AccessService:
+    """Administration of users, API keys, roles, ACLs and quotas."""
+
+    def __init__(self, cluster: Cluster, authentication: str, login: StreamHandler) -> None:
+        self._cluster, self._view, self._authentication = cluster, cluster.view, authentication
+        self.login = login
+
+    @property
+    def _entries(self) -> Mapping[str, AccessEntry]:
+        return {} if self._view.state is None else self._view.state.access
+
+    async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> pb.WhoAmIResponse:
+        """Whom the node takes the caller for."""
+        response = pb.WhoAmIResponse(
+            principal=str(call.principal), authentication=self._authentication
+        )
+        if isinstance(call.permit, UserPermit):
+            identity = call.permit.identity
+            response.mechanism = identity.mechanism
+            response.roles.extend(self._view.policy.roles_of(identity.user, identity.given_roles))
+        return response
+
+    async def describe(self, request: pb.DescribeAccessRequest) -> pb.DescribeAccessResponse:
+        """A page of entries by key (AIP-158)."""
+        size = page_size(request.page_size, ENTRIES_PER_CALL_MAX)
+        after, entries = decode_token(request.page_token, "DescribeAccess") or "", self._entries
+        rest = sorted(key for key in entries if key > after)
+        return pb.DescribeAccessResponse(
+            entries=_shown(entries[key] for key in rest[:size]),
+            next_page_token=encode_token(rest[size - 1]) if len(rest) > size else "",
+        )
+
+    async def alter(self, call: Call, request: pb.AlterAccessRequest) -> pb.AlterAccessResponse:
+        """Committed when it returns, and in force on every node that it does not name."""
+        if not 1 <= (count := len(request.put) + len(request.remove)) <= ENTRIES_PER_CALL_MAX:
+            raise StreamlogError(
+                Reason.INVALID_REQUEST,
+                f"{count} entries in one call, 1 to {ENTRIES_PER_CALL_MAX} are allowed",
+            )
+        try:
+            put, remove = entries_from_proto(request.put), entries_from_proto(request.remove)
+        except ValueError as error:
+            raise StreamlogError(Reason.INVALID_REQUEST, str(error)) from None
+        command = AlterAccess(put, remove, request.replace_users, request.validate_only)
+        if isinstance(call.permit, UserPermit) and not request.force:
+            identity = call.permit.identity
+            command = replace(command, caller=identity.user, caller_roles=identity.given_roles)
+        change, offset = await self._cluster.operations.alter_access(command)
+        behind = [] if request.validate_only else await self._cluster.await_metadata(offset)
+        return pb.AlterAccessResponse(
+            added=_shown(change.added), removed=_shown(change.removed), unconfirmed_node_ids=behind
+        )
+
+    async def check(self, request: pb.CheckAccessRequest) -> pb.CheckAccessResponse:
+        """What calls would be told, and why."""
+        if int(request.resource_type) not in OPERATIONS:
+            allowed = ", ".join(f"{each.value} ({each.name.lower()})" for each in ResourceType)
+            raise StreamlogError(
+                Reason.INVALID_REQUEST,
+                f"resource_type is {request.resource_type}, it must be one of {allowed}",
+            )
+        resource_type, policy = ResourceType(request.resource_type), self._view.policy
+        user, name = request.user, request.name
+        if user:
+            check_user(self._entries, user)
+        decisions = (
+            policy.decide(principals, operation, resource_type, name)
+            for principals in ([policy.principals_of(user)] if user else policy.everybody())
+            for operation in OPERATIONS[resource_type]
+        )
+        told = islice((each for each in decisions if user or each.acl), DECISIONS_MAX)
+        return pb.CheckAccessResponse(decisions=map(access_decision_to_proto, told))
+
+
+def _shown(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:
+    return entries_to_proto(map(without_secrets, entries))

@@ -1,0 +1,47 @@
+"""Asks all nodes to confirm that they have applied the metadata up to an offset.
+
+Whoever revokes a right must know where it is not in force yet, and whoever grants one wants to use it
+at any node at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from replication.ports import Call, CallFailed
+from replication.types import NodeId, Offset
+from streamlog.cluster.calls import PeerChannels, decoded
+from streamlog.cluster.v1 import cluster_service_pb2 as pb
+from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import StreamlogError
+
+TIMEOUT_MS: Final = 2_000
+
+
+async def await_metadata(
+    node_id: NodeId, view: ClusterView, channels: PeerChannels, offset: Offset
+) -> list[NodeId]:
+    """The nodes that did not confirm it in time, ascending; `node_id` is this one."""
+    request = pb.AwaitMetadataRequest(metadata_offset=offset).SerializeToString()
+
+    async def confirms(other: NodeId) -> bool:
+        if other == node_id:
+            return view.metadata_offset >= offset
+        if (address := view.address_of(other)) is None:
+            return False
+        try:
+            await channels.call(address, "AwaitMetadata", request, TIMEOUT_MS)
+        except (StreamlogError, CallFailed):
+            return False
+        return True
+
+    nodes = sorted((node_id, *view.other_nodes()))
+    answers = await asyncio.gather(*map(confirms, nodes))
+    return [each for each, confirmed in zip(nodes, answers, strict=True) if not confirmed]
+
+
+async def serve_await_metadata(view: ClusterView, _: Call, data: bytes) -> bytes:
+    """Answers once it is applied here; the caller ends the wait."""
+    await view.until_applied(Offset(decoded(pb.AwaitMetadataRequest, data).metadata_offset))
+    return pb.AwaitMetadataResponse().SerializeToString()

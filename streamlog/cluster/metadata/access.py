@@ -1,0 +1,135 @@
+"""Decides changes of users, API keys, roles, ACLs and quotas.
+
+Invariant: every user that an entry names exists, or is the OpenID provider's. So a misspelt name is
+refused, and a new user never inherits what a deleted one of that name had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from replication.runtime.machine import Decision
+from streamlog.cluster.metadata.records import AccessChanged, AlterAccess, Record
+from streamlog.cluster.metadata.replay import was_done
+from streamlog.cluster.metadata.state import MetadataState
+from streamlog.model.access.checks import check_entry
+from streamlog.model.access.entries import (
+    ANY,
+    OIDC,
+    USER,
+    AccessEntry,
+    Acl,
+    Operation,
+    ResourceType,
+    User,
+    without_secrets,
+)
+from streamlog.model.access.policy import Policy
+from streamlog.model.cluster_version import ACCESS
+from streamlog.model.errors import Reason, StreamlogError
+
+ENTRIES_MAX: Final = 50_000
+"""Of a cluster: each change makes every node index them anew."""
+SHOWN_CHARACTERS_MAX: Final = 600
+
+
+def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]:
+    """Answers with what changes. A change of nothing has its record, too: else a late repetition of it
+    could undo what came in between."""
+    if state.cluster_version < ACCESS:
+        raise StreamlogError(
+            Reason.UNSUPPORTED_VERSION,
+            f"users and ACLs need cluster version {ACCESS}, and the cluster has"
+            f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`",
+        )
+    if was_done(state, command.request_id):
+        return Decision((), AccessChanged(command.put, command.remove))
+    if command.only_first and state.decoy_key:
+        return Decision((), AccessChanged())
+    before = state.access
+    after = _with(_without(before, command.remove), command)
+    if command.caller:
+        _check_not_locked_out(after, command)
+    change = AccessChanged(
+        _not_in(before, after), tuple(map(without_secrets, _not_in(after, before)))
+    )
+    decoy_key = b"" if state.decoy_key else command.decoy_key
+    record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
+    return Decision(() if command.validate_only else (record,), change)
+
+
+def _not_in(
+    others: Mapping[str, AccessEntry], entries: Mapping[str, AccessEntry]
+) -> tuple[AccessEntry, ...]:
+    keys = (key for key, entry in entries.items() if others.get(key) is not entry)
+    return tuple(entries[key] for key in sorted(keys) if others.get(key) != entries[key])
+
+
+def _without(
+    entries: Mapping[str, AccessEntry], removed: tuple[AccessEntry, ...]
+) -> dict[str, AccessEntry]:
+    left = dict(entries)
+    for entry in removed:
+        _check_exists(entries, entry)
+        left.pop(entry.key, None)
+    if users := {entry.name for entry in removed if isinstance(entry, User)}:
+        return {key: entry for key, entry in left.items() if _user_of(entry) not in users}
+    return left
+
+
+def _with(entries: Mapping[str, AccessEntry], command: AlterAccess) -> dict[str, AccessEntry]:
+    after = {**entries, **{entry.key: entry for entry in command.put}}
+    for entry in command.put:
+        check_entry(entry)
+        if not isinstance(entry, User):
+            check_user(after, _user_of(entry))
+        elif command.replace_users:
+            _check_exists(entries, entry)
+        elif entries.get(entry.key, entry) != entry:
+            raise StreamlogError(Reason.USER_EXISTS, f"the {entry} exists")
+    if len(after) > ENTRIES_MAX:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"the cluster would have {len(after)} users, API keys, members of roles, ACLs and"
+            f" quotas; at most {ENTRIES_MAX} are allowed: use roles and prefixes",
+        )
+    return after
+
+
+def _user_of(entry: AccessEntry) -> str:
+    """Whom it is about; ANY: no single user."""
+    match entry:
+        case User():
+            return entry.name
+        case Acl():
+            return entry.principal.removeprefix(USER) if entry.principal.startswith(USER) else ANY
+        case _:
+            return entry.user
+
+
+def check_user(entries: Mapping[str, AccessEntry], name: str) -> None:
+    """Raises UNKNOWN_ACCESS_ENTRY unless entries may name it."""
+    if name != ANY and not name.startswith(OIDC):
+        _check_exists(entries, User(name))
+
+
+def _check_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> None:
+    if entry.key not in entries:
+        what = f'ACL "{entry}"' if isinstance(entry, Acl) else entry.key
+        raise StreamlogError(
+            Reason.UNKNOWN_ACCESS_ENTRY, f"there is no {what[:SHOWN_CHARACTERS_MAX]}"
+        )
+
+
+def _check_not_locked_out(entries: Mapping[str, AccessEntry], command: AlterAccess) -> None:
+    policy, user = Policy(entries.values()), command.caller
+    principals = policy.principals_of(user, command.caller_roles)
+    exists = user in policy.users or user.startswith(OIDC)
+    if not (exists and policy.decide(principals, Operation.ALTER, ResourceType.CLUSTER).allowed):
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"after this change {user} could not change users and ACLs any more: let another"
+            " administrator make it, or force it",
+        )

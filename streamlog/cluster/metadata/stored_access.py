@@ -1,0 +1,34 @@
+"""Lists of users, API keys, roles, ACLs and quotas to and from their messages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from streamlog.model.access.entries import AccessEntry
+from streamlog.v1 import access_service_pb2 as pb
+from streamlog.v1.access_service_mapping import access_entry_from_proto, access_entry_to_proto
+
+
+def entries_to_proto(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:
+    """In their order."""
+    return [access_entry_to_proto(entry) for entry in entries]
+
+
+def entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
+    """Raises ValueError for what this version does not know: to skip it might drop a denial."""
+    entries = []
+    for message in messages:
+        if (entry := access_entry_from_proto(message)) is None:
+            raise ValueError("an entry is no user, API key, member of a role, ACL or quota")
+        entries.append(entry)
+    return tuple(entries)
+
+
+def by_key_to_proto(entries: Mapping[str, AccessEntry]) -> list[pb.AccessEntry]:
+    """Ascending by key."""
+    return entries_to_proto(entries[key] for key in sorted(entries))
+
+
+def by_key_from_proto(messages: Iterable[pb.AccessEntry]) -> dict[str, AccessEntry]:
+    """The inverse."""
+    return {entry.key: entry for entry in entries_from_proto(messages)}

@@ -1,0 +1,104 @@
+"""Whether an entry is valid in itself."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final, assert_never
+
+from streamlog.model.access import scram
+from streamlog.model.access.entries import (
+    ANY,
+    OIDC,
+    OPERATIONS,
+    ROLE,
+    USER,
+    AccessEntry,
+    Acl,
+    ApiKey,
+    Operation,
+    Quota,
+    ResourceType,
+    RoleMember,
+    User,
+)
+from streamlog.model.errors import Reason, StreamlogError
+
+TEXT_CHARACTERS_MAX: Final = 255
+EXPIRY_MS_MAX: Final = 253_402_214_400_000
+"""In the year 9999."""
+_NAME = r"[a-zA-Z0-9._@-]{1,128}"
+_NAME_FORM = "1 to 128 characters of [a-zA-Z0-9._@-]"
+_USER = rf"{_NAME}|{OIDC}\S{{1,250}}"
+_USER_FORM = f"{_NAME_FORM}, or {OIDC}NAME"
+
+
+def check_entry(entry: AccessEntry) -> None:
+    """Raises StreamlogError(INVALID_REQUEST), which names the field and what is allowed."""
+    match entry:
+        case User():
+            _match("name", entry.name, _NAME, _NAME_FORM)
+            left = list(scram.MECHANISMS)
+            for each in entry.credentials:
+                allowed = f"{' or '.join(scram.MECHANISMS)}, each once"
+                _require(each.mechanism in left, "mechanism", each.mechanism, allowed)
+                left.remove(each.mechanism)
+                _check_credential(each)
+        case ApiKey():
+            _match("key_id", entry.key_id, "[0-9a-f]{16}", "16 lower-case hexadecimal digits")
+            _match("user", entry.user, _NAME, _NAME_FORM)
+            _within("the length of token_hash", len(entry.token_hash), 32, 32)
+            _within("expires_at_ms", entry.expires_at_ms, 0, EXPIRY_MS_MAX)
+            allowed = f"at most {TEXT_CHARACTERS_MAX} printable characters"
+            _match("description", entry.description, f".{{0,{TEXT_CHARACTERS_MAX}}}", allowed)
+        case RoleMember():
+            _match("role", entry.role, _NAME, _NAME_FORM)
+            _match("user", entry.user, _USER, _USER_FORM)
+        case Acl():
+            _check_acl(entry)
+        case Quota():
+            _match("user", entry.user, rf"{_USER}|\*", f"{_USER_FORM}, or {ANY}")
+        case _:
+            assert_never(entry)
+
+
+def _check_credential(credential: scram.ScramCredential) -> None:
+    size = hashlib.new(scram.MECHANISMS[credential.mechanism]).digest_size
+    _within("iterations", credential.iterations, scram.ITERATIONS_MIN, scram.ITERATIONS_MAX)
+    _within("the length of salt", len(credential.salt), 16, 64)
+    _within("the length of stored_key", len(credential.stored_key), size, size)
+    _within("the length of server_key", len(credential.server_key), size, size)
+
+
+def _check_acl(acl: Acl) -> None:
+    form = rf"{USER}({_USER}|\*)|{ROLE}{_NAME}"
+    _match("principal", acl.principal, form, f"{USER}NAME, {ROLE}NAME or {USER}{ANY}")
+    operations = (*OPERATIONS[acl.resource_type], Operation.ALL)
+    names = ", ".join(each.name for each in operations)
+    allowed = f"one that a {acl.resource_type.name.lower()} has: {names}"
+    _require(acl.operation in operations, "operation", acl.operation.name, allowed)
+    if acl.name == ANY and not acl.prefixed:
+        return
+    named = acl.resource_type is not ResourceType.CLUSTER
+    _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
+    allowed = f"1 to 249 characters of [a-zA-Z0-9._-], or {ANY} alone; a prefix has no {ANY}"
+    _match("name", acl.name, r"[a-zA-Z0-9._-]{1,249}", allowed)
+
+
+def _match(field: str, value: str, form: str, allowed: str) -> None:
+    fits = re.fullmatch(form, value) is not None and value.isprintable()
+    _require(fits, field, value, allowed)
+
+
+def _within(field: str, value: int, low: int, high: int) -> None:
+    _require(low <= value <= high, field, value, f"{low} to {high}" if low < high else str(low))
+
+
+def _require(holds: bool, field: str, value: str | int, allowed: str) -> None:
+    if not holds:
+        shown = value[:TEXT_CHARACTERS_MAX] if isinstance(value, str) else value
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"{field} is {shown!r}, it must be {allowed}",
+            {"field": field, "value": str(shown)},
+        )

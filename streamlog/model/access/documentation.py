@@ -1,0 +1,44 @@
+"""Renders `docs/access-rules.md` from the table of rules.
+
+python -m streamlog.model.access.documentation > docs/access-rules.md
+"""
+
+from __future__ import annotations
+
+import sys
+
+from streamlog.model.access.rules import RULES, Right, Usage
+
+_HEAD = """# Who may call what
+
+Generated from `streamlog/model/access/rules.py`, the table that nodes check by; a test fails when it is
+stale. [security.md](security.md) says how rights are granted. Nodes may call everything.
+
+- **Needs**: without one of these the call is refused. The field of the request names the resource.
+- **For each entry**: an entry without this right is refused alone, or left out of the answer.
+- **Quota**: what counts besides `calls_per_second`. Changes are written to the audit log.
+"""
+
+
+def render() -> str:
+    """The page."""
+    lines = [_HEAD]
+    for service, rules in RULES.items():
+        lines += [f"## {service}", "", "| method | for | needs | for each entry | quota |"]
+        lines.append("|---|---|---|---|---|")
+        for method, rule in rules.items():
+            needs = ", ".join(map(_text, rule.needs))
+            each = _text(rule.each) if rule.each else ""
+            quota = "" if rule.usage is Usage.CALL else f"`{rule.usage.value}`"
+            lines.append(f"| {method} | {rule.callers.value} | {needs} | {each} | {quota} |")
+        lines.append("")
+    return "\n".join(lines)
+
+
+def _text(right: Right) -> str:
+    field = f" ({right.field})" if right.field else ""
+    return f"{right.resource_type.name.lower()} {right.operation.name}{field}"
+
+
+if __name__ == "__main__":
+    sys.stdout.write(render())

@@ -1,0 +1,155 @@
+"""Who may call each method. The node's checks, docs/access-rules.md and the tests are made of this table;
+a node that serves a method without a rule does not start. Nodes may call everything."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import Enum
+from functools import partial
+from typing import Final
+
+from streamlog.model.access.entries import Operation, ResourceType
+
+
+class Callers(Enum):
+    """Who may call at all."""
+
+    ANYBODY = "anybody"
+    USERS = "users"
+    NODES = "nodes"
+
+
+class Usage(Enum):
+    """What a call counts as; the values are fields of `Quota`."""
+
+    CALL = "calls_per_second"
+    PRODUCE = "produce_bytes_per_second"
+    FETCH = "fetch_bytes_per_second"
+    CHANGE = "changes_per_second"
+    """It is written to the audit log, too."""
+
+
+@dataclass(frozen=True, slots=True)
+class Right:
+    """An operation on resources of one type."""
+
+    resource_type: ResourceType
+    operation: Operation
+    field: str = ""
+    """Path of the request's field that names them; a number there is a topic's id."""
+    is_pattern: bool = False
+    """The field is a pattern: the right is needed on every name that begins as it does."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """Of one method."""
+
+    needs: tuple[Right, ...] = ()
+    """Without one of them the call is refused, or the stream ended."""
+    each: Right | None = None
+    """What the handler asks `Call.permit` for: an entry is refused alone, or left out of a list."""
+    usage: Usage = Usage.CALL
+    callers: Callers = Callers.USERS
+
+
+_topic = partial(Right, ResourceType.TOPIC)
+_group = partial(Right, ResourceType.GROUP)
+_READ, _DELETE, _DESCRIBE = Operation.READ, Operation.DELETE, Operation.DESCRIBE
+
+
+def _change(*needs: Right) -> Rule:
+    return Rule(needs, usage=Usage.CHANGE)
+
+
+_ANYBODY = Rule(callers=Callers.ANYBODY)
+_ANY_USER = Rule()
+_NODES = Rule(callers=Callers.NODES)
+_WRITE = Rule(each=_topic(Operation.WRITE), usage=Usage.PRODUCE)
+_DESCRIBE_CLUSTER = Rule((Right(ResourceType.CLUSTER, _DESCRIBE),))
+_ALTER_CLUSTER = _change(Right(ResourceType.CLUSTER, Operation.ALTER))
+_RECOVER = Rule(usage=Usage.CHANGE, callers=Callers.NODES)
+"""It must work while no user can be read."""
+
+RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
+    "streamlog.v1.RecordService": {
+        "Publish": _WRITE,
+        "PublishStream": _WRITE,
+        "Subscribe": Rule((_topic(_READ, "topic"),), usage=Usage.FETCH),
+    },
+    "streamlog.v1.LogService": {
+        "Handshake": _ANY_USER,
+        "GetMetadata": Rule(each=_topic(_DESCRIBE)),
+        "InitProducer": _ANY_USER,
+        "Produce": _WRITE,
+        "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
+        "ListOffsets": Rule(each=_topic(_DESCRIBE)),
+        "TrimPartitions": Rule(each=_topic(_DELETE), usage=Usage.CHANGE),
+    },
+    "streamlog.v1.GroupService": {
+        "FindCoordinator": Rule((_group(_DESCRIBE, "group"),)),
+        "Membership": Rule(
+            (
+                _group(_READ, "join.group"),
+                _topic(_READ, "join.topics"),
+                _topic(_READ, "join.pattern", is_pattern=True),
+                _topic(_READ, "commit.offsets.topic_id"),
+            )
+        ),
+        "CommitOffsets": Rule((_group(_READ, "group"), _topic(_READ, "offsets.topic_id"))),
+        "FetchOffsets": Rule(
+            (_group(_DESCRIBE, "group"), _topic(_DESCRIBE, "partitions.topic_id")),
+            each=_topic(_DESCRIBE),
+        ),
+        "ListGroups": Rule(each=_group(_DESCRIBE)),
+        "DescribeGroup": Rule((_group(_DESCRIBE, "group"),), each=_topic(_DESCRIBE)),
+        "ResetOffsets": _change(_group(_READ, "group"), _topic(_READ, "offsets.topic_id")),
+        "DeleteOffsets": _change(_group(_DELETE, "group"), _topic(_READ, "partitions.topic_id")),
+        "DeleteGroup": _change(_group(_DELETE, "group")),
+    },
+    "streamlog.v1.AdminService": {
+        "CreateTopic": _change(_topic(Operation.CREATE, "name")),
+        "AlterTopic": _change(_topic(Operation.ALTER_CONFIGS, "name")),
+        "AddPartitions": _change(_topic(Operation.ALTER, "name")),
+        "DeleteTopic": _change(_topic(_DELETE, "name")),
+        "ListTopics": Rule(each=_topic(_DESCRIBE)),
+        "DescribeTopic": Rule((_topic(_DESCRIBE, "name"),)),
+        "DescribeCluster": _DESCRIBE_CLUSTER,
+        "DescribeReplicas": _DESCRIBE_CLUSTER,
+        "ListMoves": _DESCRIBE_CLUSTER,
+        "SetNodeCondition": _ALTER_CLUSTER,
+        "RemoveNode": _ALTER_CLUSTER,
+        "SetControllers": _ALTER_CLUSTER,
+        "RaiseClusterVersion": _ALTER_CLUSTER,
+        "MovePartitions": _ALTER_CLUSTER,
+        "SetReplicationFactor": _ALTER_CLUSTER,
+        "Rebalance": _ALTER_CLUSTER,
+        "ForceRecoverPartition": _RECOVER,
+        "ForceRecoverMetadata": _RECOVER,
+    },
+    "streamlog.v1.AccessService": {
+        "Login": _ANYBODY,
+        "WhoAmI": _ANY_USER,
+        "DescribeAccess": _DESCRIBE_CLUSTER,
+        "CheckAccess": _DESCRIBE_CLUSTER,
+        "AlterAccess": _ALTER_CLUSTER,
+    },
+    "grpc.health.v1.Health": {"Check": _ANYBODY, "Watch": _ANY_USER},
+    "grpc.reflection.v1.ServerReflection": {"ServerReflectionInfo": _ANY_USER},
+    "grpc.reflection.v1alpha.ServerReflection": {"ServerReflectionInfo": _ANY_USER},
+    "replication.v1.PeerService": {
+        "PeerEndpoint": _ANYBODY,
+        "Control": _NODES,
+        "Append": _NODES,
+        "Bulk": _NODES,
+    },
+    "streamlog.cluster.v1.ClusterService": {
+        "DescribeNode": _NODES,
+        "Execute": _NODES,
+        "ReadLog": _NODES,
+        "ListMembers": _NODES,
+        "AwaitMetadata": _NODES,
+    },
+}
+"""By service and method."""

@@ -1,0 +1,109 @@
+"""A quota slows its user down, and nobody else; in virtual time."""
+
+import asyncio
+from random import Random
+from typing import Any
+
+import pytest
+
+from replication.ports import CallFailed
+from streamlog.cluster.calls import refusal_of
+from streamlog.model.access.entries import Quota
+from tests.fakes.raw_client import good_batch
+
+VALUE = Random(1).randbytes(10_000)
+
+
+def seconds(world, work):
+    began = world.scheduler.now
+    work()
+    return world.scheduler.now - began
+
+
+@pytest.mark.parametrize("method", ["Produce", "PublishStream"])
+def test_a_writer_over_its_quota_is_slowed_and_others_are_not(world, method):
+    """More streams get it no more."""
+    topic_id = world.topic("t")
+    alice, bob = (world.user(name, "WRITE topic t") for name in ("alice", "bob"))
+    batch = good_batch(100)
+    request: Any
+    request, size = {
+        "Produce": ({"entries": [{"topic_id": topic_id, "batch": batch}]}, batch.ByteSize()),
+        "PublishStream": ({"topic": "t", "records": [{"value": VALUE[:1_000]}]}, 1_000),
+    }[method]
+    world.alter(Quota("alice", produce_bytes_per_second=4 * size))
+    other, streams = world.open(method, bob), [world.open(method, alice) for _ in range(4)]
+    alone = max(seconds(world, lambda: other.ask(**request)) for _ in range(20))
+    began = world.scheduler.now
+    for stream in streams * 11:
+        stream.send(**request)
+    assert max(seconds(world, lambda: other.ask(**request)) for _ in range(20)) < 3 * alone
+
+    def results():
+        return [
+            each for stream in streams for answer in stream.responses for each in answer.results
+        ]
+
+    world.wait(lambda: len(results()) == 44)
+    assert 9 < world.scheduler.now - began < 12
+    assert not any(each.HasField("error") for each in results())
+
+
+@pytest.mark.parametrize("method", ["Fetch", "Subscribe"])
+def test_a_reader_over_its_quota_is_slowed_until_that_is_lifted(world, method):
+    topic_id = world.topic("t")
+    for _ in range(30):
+        world.publish(world.admin, "t", VALUE)
+    request: Any = {
+        "Fetch": {"partitions": [{"topic_id": topic_id, "max_bytes": 1}], "credit_bytes": 1 << 30},
+        "Subscribe": {"topic": "t", "start": "OFFSET_SPEC_EARLIEST"},
+    }[method]
+    token = world.user("alice", "READ topic t")
+    world.alter(Quota("*", fetch_bytes_per_second=len(VALUE)), Quota("admin"))
+    slow, fast = world.open(method, token), world.open(method, world.admin)
+    slow.send(**request)
+    fast.send(**request)
+
+    def values(stream):
+        return sum(each.ByteSize() for each in stream.responses) // len(VALUE)
+
+    world.run(10)
+    assert values(fast) == 30
+    assert 10 <= values(slow) <= 12
+    world.alter(remove=[Quota("*")])
+    world.run(1)
+    assert values(slow) == 30
+
+
+@pytest.mark.parametrize(
+    ("quota", "rate", "method", "fields"),
+    [
+        ("calls_per_second", 5, "ListTopics", {}),
+        ("changes_per_second", 5, "AlterTopic", {"name": "t"}),
+        (
+            "produce_bytes_per_second",
+            50_000,
+            "Publish",
+            {"topic": "t", "records": [{"value": VALUE}]},
+        ),
+    ],
+)
+def test_calls_wait_a_second_and_are_refused_then(world, quota, rate, method, fields):
+    world.topic("t")
+    token = world.user("alice", "ALL topic t")
+    world.alter(Quota("alice", **{quota: rate}))
+
+    async def burst(token):
+        calls = (world.calling(method, token, **fields) for _ in range(30))
+        answers = await asyncio.gather(*calls, return_exceptions=True)
+        return [refusal_of(each) for each in answers if isinstance(each, CallFailed)]
+
+    refusals = world.complete(burst(token))
+    assert 17 <= len(refusals) <= 21
+    assert {(each.metadata["quota"], each.retry_after_ms) for each in refusals} == {(quota, 1_000)}
+    assert not world.complete(burst(world.admin))
+    assert (
+        3.5 < seconds(world, lambda: [world.call(method, token, **fields) for _ in range(21)]) < 5
+    )
+    world.run(61)
+    assert not world.parts(1).access.quotas._buckets

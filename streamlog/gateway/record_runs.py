@@ -13,15 +13,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from io import BytesIO
-from typing import IO, Final, NamedTuple
+from typing import IO, NamedTuple
 
 import zstandard
 
 from streamlog.model.batch import CODEC_NONE
-from streamlog.model.record_set import MalformedPayload, new_decompressor
-
-_RECORD_TAG: Final = 0x0A
-"""RecordSet.records."""
+from streamlog.model.record_set import RECORD_TAG, MalformedPayload, new_decompressor, read_field
 
 
 class Run(NamedTuple):
@@ -55,7 +52,9 @@ class RecordRuns:
         self._ahead += self._inflated(self._run_bytes - len(self._ahead))
         ahead, size, records = self._ahead, 0, 0
         while size < len(ahead) and records < records_max:
-            end = _end_of_record(ahead, size)
+            tag, _, end = read_field(ahead, size)
+            if tag != RECORD_TAG:
+                raise MalformedPayload(f"tag {tag:#04x} instead of a record's")
             if end > len(ahead) and records:
                 break
             size, records = end, records + 1
@@ -86,17 +85,3 @@ class RecordRuns:
             raise MalformedPayload(f"{self._left_bytes - len(content)} bytes are missing")
         self._left_bytes -= size_bytes
         return content
-
-
-def _end_of_record(content: bytes, begin: int) -> int:
-    """Where the record ends that begins there; beyond the content if it is not all there."""
-    if content[begin] != _RECORD_TAG:
-        raise MalformedPayload(f"tag {content[begin]:#04x} instead of a record's")
-    length = shift = 0
-    for position in range(begin + 1, len(content)):
-        byte = content[position]
-        length |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return position + 1 + length
-        shift += 7
-    return len(content) + 1

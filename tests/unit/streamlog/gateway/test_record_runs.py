@@ -80,3 +80,9 @@ async def test_what_is_no_record_set(payload: bytes, codec: int, content_bytes: 
     """It is told, not sent."""
     with pytest.raises(MalformedPayload):
         await runs_of(payload, codec, content_bytes, 100)
+
+
+async def test_a_tag_may_be_a_padded_varint() -> None:
+    """Protobuf takes it, so the leader has stored it."""
+    content = (b"\x8a\x00" + record_set(10)[1:]) * 3
+    assert b"".join(await runs_of(content, CODEC_NONE, len(content), 16)) == content

@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 
 from replication.ports import Call, Clock, PrincipalKind, Random
 from streamlog.access.audit import Audit
-from streamlog.access.ports import AccessPorts, Claims, KeysUnavailable, TokenRefused
+from streamlog.access.ports import AccessPorts, Claims, KeysUnavailable, TokenExpired, TokenRefused
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import API_KEY, OIDC, USER, ApiKey, token_hash
 from streamlog.model.access.scram import ScramCredential
@@ -177,6 +177,8 @@ class Authenticator:
         if claims is None or not claims.is_trusted():
             try:
                 claims = await self._verify_jwt(token, self._clock.wall_ms())
+            except TokenExpired as error:
+                raise self.refusal(call, str(error), told=Reason.SESSION_EXPIRED) from None
             except TokenRefused as error:
                 raise self.refusal(call, str(error)) from None
             except KeysUnavailable as error:

@@ -25,6 +25,10 @@ class TokenRefused(Exception):
     """A token proves nothing. The text is for the operator, and holds no part of the token."""
 
 
+class TokenExpired(TokenRefused):
+    """It was good once: its client should get another one."""
+
+
 class KeysUnavailable(Exception):
     """The provider's keys are not known, so no token can be judged."""
 

@@ -149,6 +149,13 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 " are harmless; OVERLOADED, DISK_FULL and INTERNAL_ERROR are not.",
                 ("method", "reason"),
             ),
+            MetricInfo(
+                "streamlog_quota_throttled_seconds_total",
+                _C,
+                "For how long users were held back, by the quota that they were over.",
+                "Its rate is the number of users that are slowed down: `streamlog quota list`.",
+                ("quota",),
+            ),
         ),
     ),
     (

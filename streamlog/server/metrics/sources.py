@@ -11,6 +11,7 @@ from replication.types import METADATA_GROUP, NodeId
 from streamlog.broker.counters import BrokerCounters
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
+from streamlog.model.access.rules import Usage
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.version import VERSION
 from streamlog.server.calls import CallCounters
@@ -74,6 +75,9 @@ def sample_member(
     clock = member.clock
     samples.number("streamlog_node_clock_ahead_seconds", clock.own_ahead_ms / 1_000)
     samples.number("streamlog_node_clock_certain", clock.deletion_time_ms() is not None)
+    for usage in Usage:
+        throttled_s = member.access.quotas.throttled_ms[usage] / 1_000
+        samples.number("streamlog_quota_throttled_seconds_total", throttled_s, usage.value)
     _sample_topics(samples, counters.broker, view)
     _sample_budgets(samples, member)
     _sample_storage(samples, member, config)

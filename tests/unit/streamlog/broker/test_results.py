@@ -55,3 +55,27 @@ async def test_a_write_that_fails_ends_the_call():
 
     with pytest.raises(CallFailed, match="too large"):
         await asyncio.wait_for(results.serve(read()), 60)
+
+
+async def test_a_client_that_takes_no_results_is_not_read(monkeypatch):
+    monkeypatch.setattr("streamlog.broker.results.WAITING_MAX", 10)
+    takes, requests = asyncio.Event(), iter(range(100))
+
+    class Deaf(Stream):
+        async def receive(self):
+            return next(requests, None)
+
+        async def send(self, message):
+            await takes.wait()
+            await super().send(message)
+
+    results = Results(stream := Deaf(), PublishResponse)
+
+    async def read():
+        while await results.receive() is not None:
+            results.expect()
+            results.add(PublishResult())
+
+    asyncio.get_running_loop().call_later(0.01, takes.set)
+    await results.serve(read())
+    assert [len(each) for each in stream.sent] == [10] * 10

@@ -1,0 +1,238 @@
+"""Every method of every service, by raw gRPC on a real closed node: without a login, without grants, with
+exactly those of its rule, with all but one of them, and with a node's certificate.
+
+The methods come from the descriptors, and the grants from the table of rules. `CASES` says a second
+time what they must be, so that a wrong rule does not pass for its own sake.
+"""
+
+import asyncio
+import os
+from importlib import import_module
+from itertools import count
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Any
+
+import grpc
+import pytest
+from grpc_health.v1 import health_pb2
+from grpc_reflection.v1alpha import reflection_pb2
+
+from replication.ports import CallFailed, StatusCode
+from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.client import Security
+from streamlog.client.sync import Admin
+from streamlog.cluster.calls import reason_of
+from streamlog.host.network import NodeNetwork
+from streamlog.model.access.entries import User, new_api_key
+from streamlog.model.access.rules import RULES, Callers
+from streamlog.model.settings.node import NodeConfig
+from tests.fakes.closed_world import Method, acl
+from tests.fakes.node_processes import until
+from tests.fakes.patience import PATIENT
+from tests.fakes.raw_client import good_batch
+
+PROTO = Path(__file__).parents[2] / "proto"
+ORDERS = {"topic_id": 1}
+NAME, GROUP = {"name": "orders"}, {"group": "billing"}
+OFFSETS, PARTITIONS = {**GROUP, "offsets": [ORDERS]}, {**GROUP, "partitions": [ORDERS]}
+RECORD = {"topic": "orders", "records": [{"value": b"v"}]}
+READ, WRITE, SEE = (f"{each} topic orders" for each in ("READ", "WRITE", "DESCRIBE"))
+SEE_GROUP, CONSUME = "DESCRIBE group billing", f"READ group billing, {READ}"
+ALTER, DESCRIBE = "ALTER cluster", "DESCRIBE cluster"
+ANYBODY, USERS, NODES = "anybody", "", "nodes"
+CASES: dict[str, tuple[str, dict[str, Any]]] = {
+    "Publish": (WRITE, RECORD),
+    "PublishStream": (WRITE, RECORD),
+    "Subscribe": (READ, {"topic": "orders", "start": 1}),
+    "Handshake": (USERS, {"min_protocol_version": 1, "max_protocol_version": 1}),
+    "GetMetadata": (SEE, {"topics": ["orders"]}),
+    "InitProducer": (USERS, {}),
+    "Produce": (WRITE, {"entries": [{**ORDERS, "batch": good_batch()}]}),
+    "Fetch": (READ, {"partitions": [ORDERS], "credit_bytes": 1_000}),
+    "ListOffsets": (SEE, {"queries": [{**ORDERS, "spec": 1}]}),
+    "TrimPartitions": ("DELETE topic orders", {"trims": [ORDERS]}),
+    "FindCoordinator": (SEE_GROUP, GROUP),
+    "Membership": (
+        f"READ group joined, {READ}",
+        {"join": {"group": "joined", "member_id": "m", "topics": ["orders"]}},
+    ),
+    "CommitOffsets": (CONSUME, OFFSETS),
+    "FetchOffsets": (f"{SEE_GROUP}, {SEE}", PARTITIONS),
+    "ListGroups": (SEE_GROUP, {}),
+    "DescribeGroup": (f"{SEE_GROUP}, {SEE}", GROUP),
+    "ResetOffsets": (CONSUME, OFFSETS),
+    "DeleteOffsets": (f"DELETE group billing, {READ}", PARTITIONS),
+    "DeleteGroup": ("DELETE group billing", GROUP),
+    "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
+    "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
+    "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),
+    "DeleteTopic": ("DELETE topic spare", {"name": "spare"}),
+    "ListTopics": (SEE, {}),
+    "DescribeTopic": (SEE, NAME),
+    "DescribeCluster": (DESCRIBE, {}),
+    "DescribeReplicas": (DESCRIBE, {}),
+    "ListMoves": (DESCRIBE, {}),
+    "SetNodeCondition": (ALTER, {"node_id": 1}),
+    "RemoveNode": (ALTER, {"node_id": 1}),
+    "SetControllers": (ALTER, {"node_ids": [1]}),
+    "RaiseClusterVersion": (ALTER, {}),
+    "MovePartitions": (ALTER, {"assignments": [{"topic": "orders", "node_ids": [1]}]}),
+    "SetReplicationFactor": (ALTER, {"topic": "orders", "replication_factor": 1}),
+    "Rebalance": (ALTER, {}),
+    "ForceRecoverPartition": (NODES, {"topic": "orders", "dry_run": True}),
+    "ForceRecoverMetadata": (NODES, {"dry_run": True}),
+    "Login": (ANYBODY, {"mechanism": "SCRAM-SHA-256", "message": b"n,,n=a,r=b"}),
+    "WhoAmI": (USERS, {}),
+    "DescribeAccess": (DESCRIBE, {}),
+    "CheckAccess": (DESCRIBE, {"resource_type": 4}),
+    "AlterAccess": (ALTER, {"put": [{"user": {"name": "new"}}]}),
+    "Check": (ANYBODY, {}),
+    "Watch": (USERS, {}),
+    "ServerReflectionInfo": (USERS, {"list_services": "*"}),
+    "PeerEndpoint": (ANYBODY, {}),
+    **{name: (NODES, {}) for name in ("Control", "Append", "Bulk", "DescribeNode", "Execute")},
+    **{name: (NODES, {}) for name in ("ReadLog", "ListMembers", "AwaitMetadata")},
+}
+"""Who may, and a request."""
+OF_THE_HANDLER = {
+    "RemoveNode": "NODE_IN_USE",
+    "ForceRecoverPartition": "RECOVERY_REFUSED",
+    "ForceRecoverMetadata": "RECOVERY_REFUSED",
+    "Execute": "UNSUPPORTED_VERSION",
+    "ReadLog": "OFFSET_NOT_AVAILABLE",
+    **dict.fromkeys(("Control", "Append", "Bulk"), "INVALID_ARGUMENT"),
+}
+"""What is answered to who got through, where that is not OK."""
+LISTED = {"ListTopics": '"orders"', "ListGroups": '"billing"', "DescribeGroup": "offsets {"}
+"""What is left out instead of a refusal."""
+DENIED = "PERMISSION_DENIED"
+
+
+def all_methods():
+    names = (
+        ".".join(path.relative_to(PROTO).with_suffix("").parts) for path in PROTO.rglob("*.proto")
+    )
+    modules = [health_pb2, reflection_pb2, *(import_module(f"{name}_pb2") for name in names)]
+    services = [each for module in modules for each in module.DESCRIPTOR.services_by_name.values()]
+    found = [(service.full_name, method.name) for service in services for method in service.methods]
+    return sorted([*found, ("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo")])
+
+
+def outcome_of(method, data):
+    response = method.response.FromString(data)
+    lists = (getattr(response, name, ()) for name in ("results", "answers", "topics"))
+    for part in (response, *(entry for entries in lists for entry in entries)):
+        if hasattr(part, "error") and part.error.reason:
+            return part.error.reason
+    return "OK" if LISTED.get(method.path.rpartition("/")[2], "") in str(response) else DENIED
+
+
+class ClosedNode:
+    def __init__(self, cluster, admin, channel):
+        self._cluster, self._admin, self._channel, self._numbers = cluster, admin, channel, count()
+        self._almighty = self.user("ALL topic *", "ALL group *")
+        admin.create_topic("orders", partitions=1)
+        assert self.call(Method("Publish"), RECORD, self._almighty) == "OK"
+
+    def restore(self):
+        """What methods delete."""
+        self.call(Method("CreateTopic"), {"name": "spare"}, self._almighty)
+        until(
+            lambda: self.call(Method("CommitOffsets"), OFFSETS, self._almighty) == "OK", "a group"
+        )
+
+    def user(self, *grants, but=None):
+        name = f"user-{next(self._numbers)}"
+        key, token = new_api_key(name, os.urandom(40))
+        denials = [acl(name, but, deny=True)] if but else []
+        self._admin.alter_access(
+            put=[User(name), key, *(acl(name, each) for each in grants), *denials]
+        )
+        return token
+
+    def call(self, method, fields, token=""):
+        requests: SimpleQueue[bytes | None] = SimpleQueue()
+        requests.put(method.request(**fields).SerializeToString())
+        if not method.is_stream:
+            requests.put(None)
+        metadata = (("authorization", f"Bearer {token}"),) if token else ()
+        call = self._channel.stream_stream(method.path)(iter(requests.get, None), 60, metadata)
+        try:
+            return outcome_of(method, next(call))
+        except grpc.RpcError:
+            details = dict(call.trailing_metadata()).get("grpc-status-details-bin", b"")
+            return reason_of(CallFailed(StatusCode[call.code().name], "", details))
+        finally:
+            requests.put(None)
+            call.cancel()
+
+    async def call_as_node(self, method, fields):
+        network = NodeNetwork(NodeConfig(certs_dir=str(self._cluster.certs / "node-1")))
+        channel = network.connect(self._cluster.bootstrap)
+        try:
+            stream = channel.stream(method.path)
+            await stream.send(method.request(**fields).SerializeToString())
+            return outcome_of(method, await stream.receive())
+        except CallFailed as failure:
+            return reason_of(failure)
+        finally:
+            await channel.close()
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    cluster = LocalCluster(tmp_path_factory.mktemp("matrix"), 1, secure=True)
+    try:
+        asyncio.run(cluster.start())
+        security = Security(
+            ca_file=cluster.ca_file, user="admin", password_file=cluster.password_file
+        )
+        trust = grpc.ssl_channel_credentials(cluster.ca_file.read_bytes())
+        with (
+            Admin(cluster.bootstrap, security=security, policy=PATIENT) as admin,
+            grpc.secure_channel(
+                cluster.bootstrap, trust, [("grpc.enable_http_proxy", 0)]
+            ) as channel,
+        ):
+            yield ClosedNode(cluster, admin, channel)
+    finally:
+        cluster.kill_all()
+
+
+def test_every_method_has_the_rule_that_is_expected():
+    assert all_methods() == sorted((service, name) for service in RULES for name in RULES[service])
+    for service, name in all_methods():
+        rule, expected = RULES[service][name], CASES[name][0]
+        rights = (each for each in (*rule.needs, rule.each) if each)
+        said = {f"{each.operation.name} {each.resource_type.name.lower()}" for each in rights}
+        who = USERS if rule.callers is Callers.USERS else rule.callers.value
+        assert (said or {who}) == {" ".join(each.split()[:2]) for each in expected.split(", ")}, (
+            name
+        )
+
+
+@pytest.mark.parametrize(("service", "name"), all_methods())
+def test_a_method_is_for_those_of_its_rule_alone(node, service, name):
+    method, (who, fields) = Method(name, service), CASES[name]
+    through, everything = OF_THE_HANDLER.get(name, "OK"), ("ALL topic", "ALL group", "ALL cluster")
+    grants = [] if who in {ANYBODY, USERS, NODES} else who.split(", ")
+    node.restore()
+    strangers = [node.call(method, fields, token) for token in ("", node.user() + "0")]
+    if who == ANYBODY:
+        assert strangers == [through] * 2
+    elif who == NODES and not service.startswith("streamlog.v1"):
+        assert {*strangers, node.call(method, fields, node.user(*everything))} == {"UNIMPLEMENTED"}
+    else:
+        assert strangers == ["AUTHENTICATION_REQUIRED", "AUTHENTICATION_FAILED"]
+        lacking = [node.user(*everything, but=each) for each in grants]
+        if who != USERS:
+            lacking += [node.user(), node.user("ALL topic other", "ALL group other")]
+        if who == NODES:
+            lacking.append(node.user(*everything))
+        assert [node.call(method, fields, token) for token in lacking] == [DENIED] * len(lacking)
+        if who != NODES:
+            assert node.call(method, fields, node.user(*grants)) == through
+    node.restore()
+    as_node = asyncio.run(node.call_as_node(method, fields))
+    assert as_node == ("UNIMPLEMENTED" if name == "PeerEndpoint" else through)

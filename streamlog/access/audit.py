@@ -30,7 +30,8 @@ _LOG = logging.getLogger(__name__)
 
 def address_of(call: Call) -> str:
     """The caller's host, without the port."""
-    return call.peer.rpartition(":")[0] or call.peer
+    host, _, port = call.peer.rpartition(":")
+    return host if port.isdigit() else call.peer
 
 
 class Audit:
@@ -48,9 +49,16 @@ class Audit:
 
     def refusal(self, event: str, call: Call, principal: str, reason: str) -> None:
         """`reason` may say more than the caller is told."""
-        fields = self._joined(event, call, principal=principal, method=call.method, reason=reason)
-        if fields:
-            _LOG.warning("access_refused", extra=dict(fields))
+        if self._joined(event, call, principal, method=call.method, reason=reason):
+            _LOG.warning(
+                "access_refused",
+                extra={
+                    "principal": principal,
+                    "method": call.method,
+                    "peer": call.peer,
+                    "reason": reason,
+                },
+            )
 
     def change(self, call: Call, request: Message, outcome: str) -> None:
         """A call that changes something has ended."""
@@ -68,16 +76,16 @@ class Audit:
                 if count:
                     self._write(event, fields, repeated=count)
 
-    def _joined(self, event: str, call: Call, principal: str, **values: str) -> _Fields:
-        """The fields, if they were written."""
+    def _joined(self, event: str, call: Call, principal: str, **values: str) -> bool:
+        """Whether it was written, not only counted."""
         fields = _fields(call, principal=principal, **values)
         counts = self._repeats.setdefault((event, principal), Counter())
         if fields in counts or len(counts) >= DISTINCT_MAX:
             counts[fields if fields in counts else (("principal", principal),)] += 1
-            return ()
+            return False
         counts[fields] = 0
         self._write(event, fields, client_id=call.client_id[:TEXT_CHARACTERS_MAX])
-        return fields
+        return True
 
     def _write(self, event: str, fields: _Fields, **more: object) -> None:
         if self._sink is not None:

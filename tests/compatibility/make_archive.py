@@ -32,6 +32,7 @@ from streamlog.client import (
     Producer,
     RecordMetadata,
 )
+from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.v1 import log_service_pb2 as log
 from tests.fakes.patience import PATIENT
 from tests.fakes.raw_client import RawNode, good_batch
@@ -65,12 +66,13 @@ TOPICS: Final[dict[str, tuple[int, dict[str, str]]]] = {
     ),
     "deleted": (1, {}),
 }
+PASSWORD: Final = "of an archive"
 BASE_MS: Final = 1_700_000_000_000
 Contents = dict[str, Any]
 
 
 async def contents(bootstrap: str) -> Contents:
-    """All that a cluster has: settings and records of topics, committed positions of groups."""
+    """All that a cluster has: settings and records of topics, committed positions of groups, users."""
     topics: dict[str, Any] = {}
     async with Admin(bootstrap, policy=PATIENT) as admin:
         for listed in await admin.list_topics():
@@ -91,7 +93,8 @@ async def contents(bootstrap: str) -> Contents:
             }
             for group in await admin.list_groups()
         }
-    return {"topics": topics, "groups": groups}
+        access = [each.key for each in await admin.describe_access()]
+    return {"topics": topics, "groups": groups, "access": access}
 
 
 async def _read(bootstrap: str, topic: str, partition: int) -> dict[str, Any]:
@@ -250,6 +253,23 @@ async def fill(writer: Writer, bootstrap: str) -> None:
         await writer.send("configured", 1, 10)
 
 
+async def add_user(bootstrap: str, name: str) -> str:
+    """With an entry of every kind, beside one that is deleted; returns its API key."""
+    async with Admin(bootstrap, policy=PATIENT) as admin:
+        for each in (name, "deleted"):
+            await admin.create_user(each, PASSWORD)
+        await admin.alter_access(
+            put=[
+                RoleMember("readers", name),
+                Acl("Role:readers", Operation.READ, ResourceType.TOPIC, "p", prefixed=True),
+                Acl(f"User:{name}", Operation.ALL, ResourceType.TOPIC, "packed", deny=True),
+                Quota(name, calls_per_second=1_000),
+            ],
+            remove=[User("deleted")],
+        )
+        return (await admin.create_api_key(name)).token
+
+
 async def _settled(admin: Admin) -> None:
     while await admin.list_moves():
         await asyncio.sleep(0.05)
@@ -287,10 +307,11 @@ async def make(directory: Path) -> Contents:
     writer = Writer(cluster.bootstrap)
     try:
         await cluster.start()
+        keys = {"early": await add_user(cluster.bootstrap, "early")}
         await fill(writer, cluster.bootstrap)
         await commit(cluster.bootstrap, 20)
         retried = await writer.send_as_producer("stamped")
-        found["stopped"] = {**await contents(cluster.bootstrap), "retried": retried}
+        found["stopped"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
         writer.check(found["stopped"])
         await cluster.stop()
         _keep(work, directory / "stopped")
@@ -300,8 +321,9 @@ async def make(directory: Path) -> Contents:
         for name, partition in (("plain", 1), ("packed", 1), ("configured", 0)):
             await writer.send(name, partition, 20)
         await commit(cluster.bootstrap, 40)
+        keys = {**keys, "late": await add_user(cluster.bootstrap, "late")}
         retried = await writer.send_as_producer("stamped")
-        found["killed"] = {**await contents(cluster.bootstrap), "retried": retried}
+        found["killed"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
         writer.check(found["killed"])
     finally:
         cluster.kill_all()

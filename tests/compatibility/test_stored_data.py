@@ -10,9 +10,18 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli.node.local_cluster import LocalCluster
-from tests.compatibility.make_archive import SETTINGS, Writer, commit, contents, send_again
+from streamlog.client import Admin, Security
+from tests.compatibility.make_archive import (
+    PASSWORD,
+    SETTINGS,
+    Writer,
+    commit,
+    contents,
+    send_again,
+)
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import until
+from tests.fakes.patience import PATIENT
 from tests.fakes.raw_client import RawNode
 
 pytestmark = pytest.mark.long
@@ -32,7 +41,8 @@ async def test_stored_data_opens_whole(
     with tarfile.open(archive) as packed:
         packed.extractall(tmp_path, filter="data")
     stored = json.loads((tmp_path / "contents.json").read_text())[ended]
-    retried = stored.pop("retried")
+    retried, keys = stored.pop("retried"), stored.pop("keys", {})
+    stored.setdefault("access", [])
     directory = tmp_path / ended
     verify(directory)
 
@@ -57,8 +67,13 @@ async def test_stored_data_opens_whole(
         await cluster.stop()
         verify(directory)
 
+        monkeypatch.setenv("STREAMLOG_AUTHENTICATION", "optional")
         await cluster.start()
         assert await contents(cluster.bootstrap) == written
+        for user, key in keys.items():
+            for security in (Security(user=user, password=PASSWORD), Security(token=key)):
+                async with Admin(cluster.bootstrap, security=security, policy=PATIENT) as admin:
+                    assert [each.name for each in await admin.list_topics()] == ["plain"]
     finally:
         cluster.kill_all()
 

@@ -37,7 +37,8 @@ def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def _asked(context: typer.Context, names: Names) -> list[str]:
-    given = context.params
+    given = dict(context.params)
+    given["user"] = given.get("login", given.get("user"))
     try:
         target = resolve_target(given.get("bootstrap"), given.get("profile"), os.environ)
         return asyncio.run(_within(target.secured(given, os.environ, ask=False), names))

@@ -18,12 +18,14 @@ import typer.main
 
 from streamlog.cli.main import build
 from streamlog.cli.node.settings import flag_of
+from streamlog.cli.remote import CONNECTION_OPTIONS
 from streamlog.model.settings.node import NODE_SETTINGS
 
 _HEAD: Final = """# Commands
 
 Generated from `streamlog/cli`; a test fails when it is stale. What all commands have in common (which
-cluster, exit codes, places in a log, templates, JSON) is in [command-line.md](command-line.md).
+cluster, TLS and login, exit codes, places in a log, templates, JSON) is in [command-line.md](command-line.md).
+`[CONNECTION]` stands for `--bootstrap`, `--profile` and the [options for TLS and login](command-line.md#tls-and-login).
 """
 _SETTINGS: Final = """Besides, each setting of [configuration.md](configuration.md) is an option, its name with `-` for
 `.`: `retention.check.ms` is `--retention-check-ms`.
@@ -69,8 +71,13 @@ def _section(path: str, command: Any) -> str:
     has_settings = len(settings) > _SETTINGS_MANY
     if has_settings:
         options = [each for each in options if each not in settings]
+    connects = any(each.name == "profile" for each in options)
+    if connects:
+        shared = CONNECTION_OPTIONS.keys() - {"user"}  # hidden, unless it is the command's own
+        options = [each for each in options if each.name not in shared]
     usage = " ".join([path, *(each.metavar or each.name.upper() for each in arguments)])
-    parts = [f"## {path}", f"    {usage} [OPTIONS]", "", _prose(command.help or ""), ""]
+    usage += " [OPTIONS] [CONNECTION]" if connects else " [OPTIONS]"
+    parts = [f"## {path}", f"    {usage}", "", _prose(command.help or ""), ""]
     rows = [row for each in [*arguments, *options] if (row := _row(each, context))]
     if rows:
         parts += ["| option | meaning |", "|---|---|", *rows, ""]

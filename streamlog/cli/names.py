@@ -40,9 +40,9 @@ def nearest(name: str, known: Sequence[str]) -> list[str]:
 
 
 def hint(kind: str, name: str, known: Sequence[str]) -> str:
-    """What to say about a topic or group that is not there: names like it, else how to go on."""
+    """What to say about a name that is not there: names like it, else how to go on."""
     if near := nearest(name, known):
         return f"did you mean {' or '.join(map(repr, near))}?"
-    if known:
+    if known or kind not in {"topic", "group"}:
         return f"'streamlog {kind} list' shows those that there are"
     return NO_GROUPS if kind == "group" else NO_TOPICS.format(name)

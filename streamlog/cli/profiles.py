@@ -117,7 +117,7 @@ def load(path: Path) -> Profiles:
         raise CommandFailed(
             f"can not read the profiles in {path}: {error.strerror}", EXIT_USAGE
         ) from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except (ValueError, RecursionError) as error:
         raise CommandFailed(f"{path} is not TOML: {error}", EXIT_USAGE) from error
     profiles = content.get("profiles", {})
     bootstraps: dict[str, str] = {}
@@ -127,7 +127,7 @@ def load(path: Path) -> Profiles:
         if texts := _security_of(path, name, value):
             security[name] = texts
     current = content.get("current")
-    return Profiles(bootstraps, current if current in bootstraps else None, security)
+    return Profiles(bootstraps, current if current in list(bootstraps) else None, security)
 
 
 def _bootstrap_of(path: Path, name: str, value: Any) -> str:

@@ -30,7 +30,7 @@ PATIENCE_MS: Final = 10_000
 """How long a command asks again while leaders are elected; somebody waits at the terminal."""
 SUGGESTION_TIMEOUT_S: Final = 2.0
 
-_OPTIONS: Final = {
+CONNECTION_OPTIONS: Final = {
     "bootstrap": Annotated[
         str | None,
         typer.Option(
@@ -53,16 +53,33 @@ _OPTIONS: Final = {
     ],
     **{key: Annotated[str | None, security.option(key, hidden=True)] for key in security.MEANINGS},
     "tls": Annotated[bool | None, security.option("tls", hidden=True)],
+    "node_certs_dir": Annotated[
+        str | None,
+        typer.Option(
+            "--node-certs-dir",
+            metavar="DIR",
+            envvar="STREAMLOG_NODE_CERTS_DIR",
+            help="Call as a node, with its certs.dir: on the port for nodes, without a login.",
+            hidden=True,
+        ),
+    ],
 }
+_LOGIN: Final = Annotated[str | None, security.option("user", "--login", hidden=True)]
+"""In place of `--user`, for a command that has one of its own."""
 
 
 def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
     """A command's function as typer is to see it: with the connection options in place of its
     parameters `target`, the cluster, and `admin`, an administrator of it, which a coroutine takes."""
     parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
+    options: dict[str, Any] = dict(CONNECTION_OPTIONS)
+    if "user" in parameters:
+        del options["user"]
+        options["login"] = _LOGIN
 
     def wrapped(**values: Any) -> None:
-        given = {name: values.pop(name) for name in _OPTIONS}
+        given = {name: values.pop(name) for name in options}
+        given.setdefault("user", given.get("login"))
         target = resolve_target(given["bootstrap"], given["profile"], os.environ)
         target = target.secured(given, os.environ, ask=True)
         if target.note:
@@ -82,7 +99,7 @@ def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
                 inspect.Parameter(
                     name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation
                 )
-                for name, annotation in _OPTIONS.items()
+                for name, annotation in options.items()
             ),
         ]
     )

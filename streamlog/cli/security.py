@@ -71,6 +71,8 @@ def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
         given = arguments_of(texts)
         if ask and lacks_password(texts):
             given["password"] = ask_password(f"password of {given['user']}", "--password-file")
+        if "password_file" in given and "user" not in given:
+            raise ValueError("password_file needs --user (at 'access check': --login)")
         for secret in ("password", "token"):
             name = f"{secret}_file"
             if ask and name in given and _is_pipe(given[name]):

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli import profiles
@@ -41,17 +42,27 @@ class Target:
     of_profile: Mapping[str, str] = field(default_factory=dict)
     """What the profile says of TLS and login."""
     security: Security | None = None
+    node_certs_dir: Path | None = None
+    """In place of `security`: the command calls as a node."""
 
     def secured(
         self, options: Mapping[str, Any], environment: Mapping[str, str], *, ask: bool
     ) -> Target:
         """With its `security`; `ask`: the terminal may be used. Raises CommandFailed."""
+        if directory := options.get("node_certs_dir"):
+            return replace(self, node_certs_dir=Path(directory))
         texts = merged(options, environment, self.of_profile)
         return replace(self, security=security_of(texts, ask=ask)) if texts else self
 
     def connection(self) -> dict[str, Any]:
-        """The arguments with which a client gets there."""
-        return {"bootstrap": self.bootstrap, "security": self.security}
+        """The arguments with which a client gets there. Raises CommandFailed."""
+        if self.node_certs_dir is None:
+            return {"bootstrap": self.bootstrap, "security": self.security}
+        from streamlog.cli.operators.node_port import NodePortConnector
+        from streamlog.client.connections.real_environment import real_environment
+
+        environment = replace(real_environment(), connector=NodePortConnector(self.node_certs_dir))
+        return {"bootstrap": self.bootstrap, "environment": environment}
 
     @property
     def bootstrap(self) -> str:

@@ -92,6 +92,7 @@ if TYPE_CHECKING:
         RoleMember,
         User,
     )
+    from streamlog.model.node_security import NodeSecurity
 
 __all__ = [
     "AccessChange",
@@ -136,6 +137,7 @@ __all__ = [
     "NodeDescription",
     "NodeProblem",
     "NodeReplicas",
+    "NodeSecurity",
     "NotLeader",
     "NotReady",
     "OffsetAndMetadata",

@@ -80,6 +80,10 @@ class PermissionDenied(ClientError):
     """The user may not do this; metadata: principal, operation, resource_type, name."""
 
 
+DENIALS = (AuthenticationFailed, PermissionDenied)
+"""They last until somebody acts."""
+
+
 class VersionNotSupported(ClientError):
     """The client and the node share no protocol version."""
 
@@ -355,6 +359,14 @@ def copy_of(error: ClientError, *, indefinite: bool | None = None) -> ClientErro
     if indefinite is not None:
         copied.indefinite = indefinite
     return copied
+
+
+def naming_topic(error: ClientError, topic: str) -> ClientError:
+    """A leader that is asked by a topic's id tells no name when it denies it."""
+    if not isinstance(error, PermissionDenied) or error.metadata.get("name"):
+        return error
+    message, metadata = f"{error.message} ({topic!r})", {**error.metadata, "name": topic}
+    return PermissionDenied(message, reason=error.reason, code=error.code, metadata=metadata)
 
 
 def closed(what: str) -> ClientClosed:

@@ -249,10 +249,9 @@ class Reading:
 
     async def _ids(self, consumer: Consumer, topics: list[str]) -> dict[str, tuple[int, str]]:
         """Of each topic and of its cluster."""
-        async with self._make_admin() as admin:
-            cluster_id = (await admin.describe_cluster()).cluster_id
         metadata = consumer._metadata  # noqa: SLF001  # these are the ids that it fetches by
-        return {name: ((await metadata.topic(name)).topic_id, cluster_id) for name in topics}
+        ids = {name: (await metadata.topic(name)).topic_id for name in topics}
+        return {name: (ids[name], metadata.connections.cluster_id) for name in ids}
 
     async def _pairs(self, consumer: Consumer, wanted: Range) -> list[TopicPartition]:
         topics = dict.fromkeys(wanted.topics)

@@ -13,7 +13,7 @@ import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 from streamlog.client import micro_batches
@@ -21,6 +21,7 @@ from streamlog.client.arguments import OFFSET_MAX
 from streamlog.client.errors import OffsetOutOfRange, TopicUnknown, rejected
 from streamlog.client.extras import require_extra
 from streamlog.client.reading import Place, Range
+from streamlog.client.security import Security, arguments_of
 from streamlog.client.splits import Split, divided
 from streamlog.client.sync import Client
 from streamlog.model.errors import Reason
@@ -55,6 +56,15 @@ _OPTIONS: Final = (
     "maxRecordsPerPartition",
     "failOnDataLoss",
 )
+_SECURITY: Final = {
+    "caFile": "ca_file",
+    "tls": "tls",
+    "certFile": "cert_file",
+    "keyFile": "key_file",
+    "user": "user",
+    "passwordFile": "password_file",
+    "tokenFile": "token_file",
+}
 _WAY_OUT: Final = "the option failOnDataLoss=false goes on with what is left"
 
 Offset = dict[str, Any]
@@ -73,6 +83,8 @@ class StreamlogDataSource(DataSource):
         maxOffsetsPerTrigger: Most records in a micro-batch, over all partitions.
         maxRecordsPerPartition: Most records that one task reads.
         failOnDataLoss: false: records that were deleted before they were read are skipped.
+        caFile, tls, certFile, keyFile, user, passwordFile, tokenFile: As of `Security`; the driver and
+            every executor read the files. Default: their STREAMLOG_* variables.
     """
 
     @classmethod
@@ -93,7 +105,7 @@ class _Reader:
     """The options, and the tasks' side. Raises ValueError."""
 
     def __init__(self, options: Mapping[str, str], schema: StructType, own_option: str) -> None:
-        allowed = (*_OPTIONS, own_option)
+        allowed = (*_OPTIONS, own_option, *_SECURITY)
         if unknown := {*map(str.lower, options)} - {*map(str.lower, allowed), "path"}:
             raise ValueError(
                 f"there is no option {min(unknown)!r}; allowed are {', '.join(allowed)}"
@@ -106,7 +118,9 @@ class _Reader:
         if fails not in ("true", "false"):
             raise ValueError(f"failOnDataLoss is {fails!r}; allowed are true and false")
         self._fails_on_loss = fails == "true"
-        self._bootstrap = options["bootstrap"]
+        texts = {name: options[option] for option, name in _SECURITY.items() if option in options}
+        security = Security(**arguments_of(texts)) if texts else None
+        self._connect = partial(Client, options["bootstrap"], client_id="spark", security=security)
         self._schema = to_arrow_schema(schema, timezone="UTC")
         names = f"{options.get('topics', '')},{options.get('path', '')}"
         self._range = Range(
@@ -135,7 +149,7 @@ class _Reader:
     def read(self, partition: InputPartition | None) -> Iterator[pa.RecordBatch]:
         if partition is None:  # Spark makes one task when none was planned
             return
-        with Client(self._bootstrap, client_id="spark") as client:
+        with self._connect() as client:
             below_start = "error" if self._fails_on_loss else "earliest"
             reading = client.read_splits(partition.value, below_start=below_start)
             try:
@@ -150,7 +164,7 @@ class _Reader:
 
 class _BatchReader(_Reader, DataSourceReader):
     def partitions(self) -> list[InputPartition]:
-        with Client(self._bootstrap, client_id="spark") as client:
+        with self._connect() as client:
             return self._tasks(self._splits(client, self._range.start))
 
 
@@ -161,7 +175,7 @@ class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow
     @cached_property
     def _client(self) -> Client:
         """Of the driver, which asks many times a second."""
-        return Client(self._bootstrap, client_id="spark")
+        return self._connect()
 
     def initialOffset(self) -> Offset:
         return {}

@@ -54,9 +54,15 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     does not answer is left out, of the sizes too, and is not in sync. Between start and end lie at
     most so many records: control batches take offsets, too.
     """
+    from streamlog.client import PermissionDenied
+
     described = await admin.describe_topic(topic)
     rows = await _partition_rows(admin, described)
-    stored = await replicas_of(admin, topic)
+    try:
+        stored = await replicas_of(admin, topic)
+    except PermissionDenied as error:
+        typer.echo(f"note: replicas and sizes are left out: {error.message}", err=True)
+        stored = []
     held = by_partition(stored)
     under_replicated = 0
     for row in rows:

@@ -28,7 +28,12 @@ LeadersTimeout = Annotated[int, timeout_option("Longest wait for leaders; exit c
 
 async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
     """Say on standard error which nodes can not store their replicas now."""
-    dead = {node.node_id for node in (await admin.describe_cluster()).nodes if not node.live}
+    from streamlog.client import PermissionDenied
+
+    try:
+        dead = {node.node_id for node in (await admin.describe_cluster()).nodes if not node.live}
+    except PermissionDenied:
+        return
     touched = [p for p in topic.partitions if dead.intersection(p.replica_node_ids)]
     if touched:
         holders = sorted({node for p in touched for node in p.replica_node_ids} & dead)
@@ -42,6 +47,7 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
 
 async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -> None:
     """Until every partition of the topic has a leader. Raises CommandFailed, ClientError."""
+    from streamlog.client import PermissionDenied
 
     async def look() -> str | None:
         seen = (await admin.describe_topic(topic.name)).partitions
@@ -52,4 +58,7 @@ async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -
             return None
         return f"{missing} of {counted(len(topic.partitions), 'partition')} without a leader"
 
-    await wait_until(look, timeout_s=timeout_s, afterwards=AFTERWARDS)
+    try:
+        await wait_until(look, timeout_s=timeout_s, afterwards=AFTERWARDS)
+    except PermissionDenied as error:
+        typer.echo(f"note: leaders are not waited for: {error.message}", err=True)

@@ -30,8 +30,10 @@ from streamlog.client.connections.connection import (
 )
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.errors import (
+    AuthenticationFailed,
     ClientError,
     ConnectionLost,
+    PermissionDenied,
     TlsFailed,
     copy_of,
     from_wire,
@@ -135,6 +137,8 @@ class ClusterMetadata:
         """Those of the answers that were about all tracked topics."""
         self._unanswered: ClientError | None = None
         """Why the last call was not answered by the node that was tried last."""
+        self._login_error: ClientError | None = None
+        """Why the last refresh was refused."""
         self._asking = asyncio.Lock()
         self._refresh_wanted = asyncio.Event()
 
@@ -147,6 +151,15 @@ class ClusterMetadata:
     def topic_error(self, name: str) -> ClientError | None:
         """What the newest answer said instead of describing the topic."""
         return self._errors.get(name)
+
+    def name_of(self, topic_id: int) -> str:
+        """Of a known topic; else empty."""
+        return self._names.get(topic_id, "")
+
+    def denial(self, name: str) -> ClientError | None:
+        """Why the client is not told who leads the topic, if that is for lack of a login or right."""
+        error = self._errors.get(name)
+        return self._login_error or (error if isinstance(error, PermissionDenied) else None)
 
     def leader_address(self, topic_id: int, partition: int) -> str | None:
         """host:port of the partition's leader, None while none is known."""
@@ -288,10 +301,13 @@ class ClusterMetadata:
                     )
                     self._answers += 1
                     self._refreshes += everything
-                    for listener in self._listeners:
-                        listener()
+                    self._changed()
         except TimeoutError:
             raise self._no_answer() from None
+
+    def _changed(self) -> None:
+        for listener in self._listeners:
+            listener()
 
     async def _learn(self, topics: Mapping[str, None]) -> None:
         """However long it takes."""
@@ -329,6 +345,9 @@ class ClusterMetadata:
             self._refresh_wanted.clear()
             try:
                 await self.refresh()
+            except AuthenticationFailed as error:
+                self._login_error = error
+                self._changed()
             except ClientError:
                 self._refresh_wanted.set()
             await asyncio.sleep(backoff.next_ms() / 1000)
@@ -353,7 +372,7 @@ class ClusterMetadata:
         node_timeout_ms = PATIENCE_MS_FIRST if idempotent else self.policy.request_timeout_ms
         error: ClientError | None = None
         while True:
-            only_tls = not self.connections.has_connected
+            only_tls = not self.connections.cluster_id
             for connection in self._candidates():
                 remaining_ms = patience.remaining_ms
                 if remaining_ms <= 0:
@@ -371,7 +390,7 @@ class ClusterMetadata:
                     only_tls = only_tls and isinstance(failure, TlsFailed)
                     self._unanswered = error = _more_telling(failure, error)
                 else:
-                    self._unanswered = None
+                    self._unanswered = self._login_error = None
                     return answer
             if only_tls and isinstance(error, TlsFailed):
                 error.retriable = False
@@ -400,8 +419,9 @@ class ClusterMetadata:
         self._live = {node.node_id: None for node in answer.nodes if node.live}
         for topic in answer.topics:
             if topic.HasField("error"):
-                self._drop(topic.name)
-                self._errors[topic.name] = from_wire(topic.error)
+                error = self._errors[topic.name] = from_wire(topic.error)
+                if not isinstance(error, PermissionDenied):  # else its leaders say when that ends
+                    self._drop(topic.name)
             else:
                 self._errors.pop(topic.name, None)
                 self._take_topic(topic)

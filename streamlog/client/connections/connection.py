@@ -154,7 +154,8 @@ class Connections:
         self.client_id = client_id
         self._environment = environment
         self._by_address: dict[str, Connection] = {}
-        self._cluster_id = ""
+        self.cluster_id = ""
+        """Empty until a node has answered."""
 
     def to(self, address: str) -> Connection:
         """The connection to host:port."""
@@ -164,19 +165,14 @@ class Connections:
             connection = self._by_address[address] = Connection(address, channel, self)
         return connection
 
-    @property
-    def has_connected(self) -> bool:
-        """Some node has answered a handshake."""
-        return bool(self._cluster_id)
-
     def check_cluster(self, cluster_id: str, address: str) -> None:
         """Refuse a node of another cluster than the first one that answered."""
-        if not self._cluster_id:
-            self._cluster_id = cluster_id
-        elif cluster_id != self._cluster_id:
+        if not self.cluster_id:
+            self.cluster_id = cluster_id
+        elif cluster_id != self.cluster_id:
             message = (
                 f"{address} belongs to cluster {cluster_id}, "
-                f"the other nodes to cluster {self._cluster_id}"
+                f"the other nodes to cluster {self.cluster_id}"
             )
             raise ClientError(
                 message, reason=Reason.CLUSTER_MISMATCH.name, code=FAILED_PRECONDITION

@@ -63,6 +63,8 @@ _DETAILS_TRAILER: Final = "grpc-status-details-bin"
 _CANCELLED: Final[int] = grpc.StatusCode.CANCELLED.value[0]
 _UNAVAILABLE: Final[int] = grpc.StatusCode.UNAVAILABLE.value[0]
 _CLOSED: Final = "the channel is closed"
+_WRITE_CUT: Final = "Internal error from Core"
+"""What gRPC puts in place of the status when a node refuses a stream during a write."""
 _NOT_CONNECTED: Final = "failed to connect"
 _HUNG_UP: Final = (
     "it hung up at once, as a node does that has as many connections as it may (open.connections,"
@@ -88,6 +90,8 @@ def _transport_error(code: grpc.StatusCode, message: str | None, trailers: Any) 
         if key == _DETAILS_TRAILER and isinstance(value, bytes):
             details = value
     message = message or ""
+    if message == _WRITE_CUT:
+        return TransportError(_UNAVAILABLE, "the call ended while a message was sent")
     if message.startswith(_NOT_CONNECTED):
         message += "".join(f" ({likely})" for words, likely in _LIKELY.items() if words in message)
     return TransportError(code.value[0], message, details)

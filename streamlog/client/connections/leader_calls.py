@@ -9,7 +9,7 @@ from typing import Protocol, TypeVar
 from streamlog.client.connections.backoff import Patience
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, PartitionId
 from streamlog.client.connections.connection import Connection
-from streamlog.client.errors import ClientError, ConnectionLost, from_wire
+from streamlog.client.errors import ClientError, ConnectionLost, copy_of, from_wire, naming_topic
 from streamlog.model.errors import UNAVAILABLE, Reason
 from streamlog.v1.error_pb2 import Error
 
@@ -81,6 +81,9 @@ class LeaderCalls:
                     raise error
                 return found
             await self._metadata.refresh()
+            for topic_id, _ in questions:
+                if denial := self._metadata.denial(self._metadata.name_of(topic_id)):
+                    raise copy_of(denial, indefinite=error.indefinite)
 
     async def _ask(
         self,
@@ -103,7 +106,7 @@ class LeaderCalls:
             if answer.HasField("error"):
                 answered = from_wire(answer.error)
                 if not answered.retriable:
-                    raise answered
+                    raise naming_topic(answered, self._metadata.name_of(answer.topic_id))
                 self._metadata.note_not_leader(answer.topic_id, answer.partition, answered)
                 retry = answered
             else:

@@ -387,4 +387,4 @@ class Consumer(GroupCalls):
             self._group.asked()
             if self._group.is_member:
                 return
-        await self._placement.place()
+        await self._placement.place_allowed()

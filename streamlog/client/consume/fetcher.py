@@ -27,13 +27,16 @@ from streamlog.client.consume.fetch_stream import (
     PartitionFetch,
 )
 from streamlog.client.errors import (
+    DENIALS,
     ClientError,
     DataCorrupt,
     NotLeader,
     OffsetOutOfRange,
     TopicUnknown,
+    copy_of,
     defect,
     from_wire,
+    naming_topic,
 )
 from streamlog.client.records import TopicPartition
 from streamlog.client.tasks import Tasks
@@ -42,6 +45,8 @@ from streamlog.v1.log_service_pb2 import FetchResponse
 
 ROUTE_MS_FIRST: Final = 20
 ROUTE_MS_MAX: Final = 1_000
+DENIED_PAUSE_MS: Final = 2_000
+"""Before what was denied is asked for again."""
 
 OnOutOfRange = Callable[[PartitionFetch, OffsetOutOfRange], None]
 """A position is not in the log; calls `move`, `remove` or `failed`."""
@@ -79,6 +84,8 @@ class Fetcher:
         self._tasks = Tasks(self.on_defect)
         self._gone: dict[PartitionFetch, TopicUnknown] = {}
         """Nothing can come of these any more, and why."""
+        self._denied: dict[str, tuple[float, ClientError]] = {}
+        """By topic: when the application was last told that it may not read it, and what."""
         self._broken: ClientError | None = None
         self.follows_group = False
         """Somebody else says what exists: a partition that a leader does not know is on its way, or
@@ -87,6 +94,7 @@ class Fetcher:
 
     def start(self) -> None:
         """Keep the metadata fresh from now on."""
+        self._metadata.on_change(self._on_metadata)
         self._tasks.start(self._metadata.keep_fresh())
 
     async def close(self) -> None:
@@ -221,6 +229,22 @@ class Fetcher:
         self._errors.append(error)
         self._arrived.set()
 
+    def denied(self, topic: str, error: ClientError) -> None:
+        """The topic may not be read: that is raised at once, and now and then while it lasts."""
+        now_ms = self._metadata.environment.clock.monotonic_ms()
+        told = self._denied.get(topic)
+        if told is None or now_ms - told[0] >= self._metadata.policy.total_timeout_ms:
+            self.forget_denial(topic)
+            error = copy_of(naming_topic(error, topic))
+            self._denied[topic] = now_ms, error
+            self.tell(error)
+
+    def forget_denial(self, topic: str) -> None:
+        """It is over, or of no interest."""
+        told = self._denied.pop(topic, None)
+        if told is not None and told[1] in self._errors:
+            self._errors.remove(told[1])
+
     async def arrival(self) -> None:
         """Return when something came since the last `current` that was None, or went wrong."""
         self._arrived.clear()
@@ -269,6 +293,12 @@ class Fetcher:
         loop = asyncio.get_running_loop()
         state.blocked = loop.call_later(wait_ms / 1_000, self._route, state)
 
+    def _on_metadata(self) -> None:
+        """Who has lost a leader, and may not ask for the next one, is denied by none."""
+        for state in self._states.values():
+            if state.blocked is not None and (denial := self._metadata.denial(state.topic)):
+                self.denied(state.topic, denial)
+
     # FetchOwner.
 
     def on_response(
@@ -279,6 +309,7 @@ class Fetcher:
             call.give_back(size_bytes)
             self._refused(state, from_wire(response.error))
             return
+        self.forget_denial(state.topic)
         state.backoff.reset()
         state.damaged_since_ms = None
         state.fetch_offset = response.next_offset
@@ -294,6 +325,9 @@ class Fetcher:
             self._on_out_of_range(state, error)
         elif isinstance(error, DataCorrupt):
             self._damaged(state, error)
+        elif isinstance(error, DENIALS):
+            self.denied(state.topic, error)
+            self._route_later(state, DENIED_PAUSE_MS)
         elif error.retriable or (self.follows_group and isinstance(error, TopicUnknown)):
             self._route_later(state, error.retry_after_ms)
         elif isinstance(error, TopicUnknown):
@@ -319,7 +353,10 @@ class Fetcher:
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
         """The leader's connection broke: perhaps its node did."""
         for state in states:
-            self._route_later(state, error.retry_after_ms)
+            if isinstance(error, DENIALS):
+                self._refused(state, error)
+            else:
+                self._route_later(state, error.retry_after_ms)
 
     def on_defect(self, error: BaseException) -> None:
         """A task died: whoever waits is told."""

@@ -18,7 +18,7 @@ from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
 from streamlog.client.consume.fetch_stream import PartitionFetch
-from streamlog.client.consume.fetcher import Fetcher
+from streamlog.client.consume.fetcher import DENIED_PAUSE_MS, Fetcher
 from streamlog.client.consume.starting import (
     GroupStart,
     PositionPolicies,
@@ -27,7 +27,7 @@ from streamlog.client.consume.starting import (
     as_milliseconds,
     check_time,
 )
-from streamlog.client.errors import OffsetOutOfRange, PositionUnknown
+from streamlog.client.errors import OffsetOutOfRange, PermissionDenied, PositionUnknown
 from streamlog.client.records import TopicPartition
 from streamlog.client.transport import Clock
 from streamlog.model.errors import FAILED_PRECONDITION
@@ -73,6 +73,8 @@ class Placement:
         """By the application."""
         self._held: dict[TopicPartition, None] = {}
         """By its group: not to be handed out yet, or no more."""
+        self._denied_timer: asyncio.TimerHandle | None = None
+        """While all that is not placed was denied a moment ago."""
         self._is_outdated = False
         """A topic was deleted: what is known of its name is of before."""
         self.missing = asyncio.Event()
@@ -115,6 +117,8 @@ class Placement:
                 " timedelta and a datetime"
             )
         assigned = dict.fromkeys(pairs)
+        for pair in self.assignment:
+            self.fetcher.forget_denial(pair.topic)
         for pair in self.fetcher.partitions:
             is_gone = self.fetcher.is_gone(pair)
             if is_gone or pair not in assigned:
@@ -124,7 +128,7 @@ class Placement:
         self._wanted = {pair: start for pair in pairs if pair not in known}
         self._lost.clear()
         self._paused = {pair: None for pair in self._paused if pair in assigned}
-        self.fetcher.wake()
+        self._try_again()
 
     # What a group gives and takes.
 
@@ -218,6 +222,28 @@ class Placement:
         if state is None:
             raise ValueError(f"{pair.topic}/{pair.partition} is not assigned")
         return state
+
+    async def place_allowed(self) -> None:
+        """As `place`, for whoever reads: a topic that is denied does not hold up the others."""
+        if not self._wanted or self._denied_timer is not None:
+            return
+        try:
+            await self.place()
+        except PermissionDenied:
+            for name in dict.fromkeys(pair.topic for pair in self._wanted):
+                try:
+                    topic_id = (await self._metadata.topic(name)).topic_id
+                    await self.place(
+                        {pair: topic_id for pair in self._wanted if pair.topic == name}
+                    )
+                except PermissionDenied as error:
+                    self.fetcher.denied(name, error)
+            loop = asyncio.get_running_loop()
+            self._denied_timer = loop.call_later(DENIED_PAUSE_MS / 1_000, self._try_again)
+
+    def _try_again(self) -> None:
+        self._denied_timer = None
+        self.fetcher.wake()
 
     async def place(self, topic_ids: Mapping[TopicPartition, int] | None = None) -> None:
         """Give every newly assigned partition its first offset; or some, if their topics still have

@@ -108,7 +108,9 @@ class PositionCalls:
         self._enter()
         pair = topic_partition(partition)
         if self._group is None or not self._group.is_member:
-            await self._placement.place()
+            await self._placement.place_allowed()
+            if self._placement.fetcher.state_of(pair) is None:
+                await self._placement.place()  # raises why not
         else:
             await self._group.placed(pair)
         position = self._placement.state_of(pair).position

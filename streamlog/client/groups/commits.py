@@ -20,7 +20,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamlog.client.errors import BufferFull, ClientClosed, ClientError, CommitRefused
+from streamlog.client.errors import (
+    DENIALS,
+    BufferFull,
+    ClientClosed,
+    ClientError,
+    CommitRefused,
+    copy_of,
+)
 from streamlog.client.groups.coordinator_calls import may_help
 from streamlog.client.groups.member import PartitionId
 from streamlog.client.groups.options import OffsetAndMetadata
@@ -146,7 +153,9 @@ class Commits:
     def refuse_all(self, error: ClientError) -> None:
         """None of them can succeed any more."""
         for commit in self._take_all():
-            commit.end(refused(error, commit.names))
+            told = refused(error, commit.names)
+            told.indefinite |= commit.was_sent and isinstance(error, DENIALS)
+            commit.end(told)
 
     def close(self) -> None:
         """The consumer is closed: nobody sends them, or hears the answer."""
@@ -181,9 +190,11 @@ class Commits:
         return commits
 
 
-def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> CommitRefused:
+def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> ClientError:
     """Why a commit had no effect, with the partitions it was refused for: those that the
-    coordinator named, or all of it."""
+    coordinator named, or all of it. A denial stays one: reading on would not help."""
+    if isinstance(error, DENIALS):
+        return copy_of(error)
     by_text = {f"{topic_id}/{number}": pair for (topic_id, number), pair in names.items()}
     named = [
         by_text[text] for text in error.metadata.get("partitions", "").split(",") if text in by_text

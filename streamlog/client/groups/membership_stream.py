@@ -25,6 +25,7 @@ from streamlog.client.consume.fetcher import Fetcher
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
+    PermissionDenied,
     closed,
     from_transport,
     from_wire,
@@ -350,7 +351,11 @@ class MembershipStream:
     def _refused(self, error: ClientError) -> float | None:
         if self._waits(error):
             return 0.0
-        if self._wanted is not None and self._wanted[0] is self._joined_with and self._was_member:
+        # A later join that is denied ends the stream; the next one shows whether the old is allowed.
+        is_of_wanted = self._wanted is not None and (
+            self._wanted[0] is self._joined_with or isinstance(error, PermissionDenied)
+        )
+        if is_of_wanted and self._was_member:
             self._not_subscribed(error)
             return 0.0
         is_unknown = error.reason == Reason.UNKNOWN_TOPIC.name

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Self
@@ -18,6 +19,7 @@ from streamlog.client.arguments import (
     texts,
     topic_partitions,
 )
+from streamlog.client.connections.backoff import Patience
 from streamlog.client.connections.cluster_metadata import (
     CallPolicy,
     ClusterMetadata,
@@ -30,7 +32,7 @@ from streamlog.client.connections.connection import (
 )
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
-from streamlog.client.errors import ClientError, TopicUnknown
+from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
 from streamlog.client.operate.group_admin import GroupOperations
@@ -43,6 +45,8 @@ from streamlog.client.operate.views import view
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
+from streamlog.model.errors import Reason
+from streamlog.model.node_security import NodeSecurity
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2
 
@@ -232,6 +236,8 @@ class NodeDamage:
     """The first 1,000, by topic, partition and offset."""
     problems: tuple[NodeProblem, ...] = ()
     """What else is wrong with it now."""
+    security: NodeSecurity | None = None
+    """Its TLS and authentication; None: its version does not tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -522,23 +528,33 @@ class Admin(ClusterOperations, GroupOperations, AccessOperations):
         was met, and what else is wrong with the node; nothing is read for it. A node of an older
         version tells of none."""
         answer = await self._stored(address, pb.DescribeReplicasRequest(damage_only=True))
-        node_id = answer.node_id
+        node_id, told = answer.node_id, answer.security
+        security = view(NodeSecurity, told, listeners=dict(told.listeners))
         return NodeDamage(
             node_id,
             answer.damaged_range_count,
             tuple(view(DamagedRange, each, node_id=node_id) for each in answer.damaged_ranges),
             tuple(view(NodeProblem, each, node_id=node_id) for each in answer.problems),
+            security if answer.HasField("security") else None,
         )
 
     async def _stored(
         self, address: str, request: pb.DescribeReplicasRequest
     ) -> pb.DescribeReplicasResponse:
-        return await self._to(address).unary(
-            f"{ADMIN_SERVICE}DescribeReplicas",
-            request,
-            pb.DescribeReplicasResponse,
-            self._metadata.policy.request_timeout_ms,
-        )
+        policy = self._metadata.policy
+        patience = Patience(self._metadata.environment, policy.total_timeout_ms)
+        while True:
+            try:
+                return await self._to(address).unary(
+                    f"{ADMIN_SERVICE}DescribeReplicas",
+                    request,
+                    pb.DescribeReplicasResponse,
+                    policy.request_timeout_ms,
+                )
+            except ClientError as error:
+                throttled = error.reason == Reason.QUOTA_EXCEEDED.name
+                if not (throttled and await patience.pause(error.retry_after_ms)):
+                    raise
 
     def _to(self, address: str) -> Connection:
         """The connection to host:port. Raises TypeError, ValueError."""
@@ -551,7 +567,8 @@ class Admin(ClusterOperations, GroupOperations, AccessOperations):
         A node that does not answer is left out; nodes that are not live are not asked.
         """
         if topic:
-            await self.describe_topic(topic)
+            with suppress(PermissionDenied):  # it only tells a misspelt name
+                await self.describe_topic(topic)
         live = [node for node in (await self.describe_cluster()).nodes if node.live]
         answers = await asyncio.gather(
             *(self.describe_node(node.address, topic) for node in live), return_exceptions=True

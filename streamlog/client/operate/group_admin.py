@@ -21,7 +21,7 @@ from streamlog.client.arguments import (
 from streamlog.client.connections.backoff import Patience
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
-from streamlog.client.errors import ClientError, OffsetOutOfRange, TopicUnknown
+from streamlog.client.errors import ClientError, OffsetOutOfRange, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import GROUP_SERVICE, CoordinatorCalls
 from streamlog.client.operate.group_views import (
     CommittedOffset,
@@ -71,10 +71,12 @@ class GroupOperations:
             failures = [answer for answer in answers if isinstance(answer, BaseException)]
             if not failures:
                 break
+            pause_ms = 0
             for failure in failures:
                 if not isinstance(failure, ClientError) or not failure.retriable:
                     raise failure
-            if not await patience.pause():
+                pause_ms = max(pause_ms, failure.retry_after_ms)
+            if not await patience.pause(pause_ms):
                 raise failures[0]
         found: dict[str, GroupListing] = {}
         for answer in answers:
@@ -275,8 +277,8 @@ class GroupOperations:
         for asked in by_topic.values():
             try:
                 ids |= await self._metadata.partition_ids(asked)
-            except (TopicUnknown, ValueError):
-                continue  # It was deleted meanwhile, or is so new that this node does not know it.
+            except (TopicUnknown, PermissionDenied, ValueError):
+                continue  # It is deleted, too new for this node, or not for this user.
             except ClientError as error:
                 if not error.retriable:
                     raise

@@ -16,11 +16,12 @@ from typing import Final
 
 from streamlog.client.arguments import check_text, count, counts, several, topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import ADMIN_SERVICE
+from streamlog.client.connections.connection import ADMIN_SERVICE, LOG_SERVICE
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.views import view
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2
+from streamlog.v1.log_service_pb2 import GetMetadataRequest, GetMetadataResponse
 
 PROGRESS_TIMEOUT_MS: Final = 2_000.0
 """A leader that does not tell its progress within so long is left out."""
@@ -334,11 +335,8 @@ def _move(move: pb.PartitionMove) -> PartitionMove:
 
 
 async def live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
-    """Their ids by address. Raises ClientError."""
+    """Their ids by address; any user may ask. Raises ClientError."""
     cluster = await metadata.call_any(
-        f"{ADMIN_SERVICE}DescribeCluster",
-        pb.DescribeClusterRequest(),
-        pb.DescribeClusterResponse,
-        idempotent=True,
+        f"{LOG_SERVICE}GetMetadata", GetMetadataRequest(), GetMetadataResponse, idempotent=True
     )
     return {node.address: node.node_id for node in cluster.nodes if node.live}

@@ -10,6 +10,7 @@ the loss of its stream; after a loss nobody knows what the leader did with it.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Sequence
 from functools import partial
@@ -20,7 +21,7 @@ from streamlog.client.errors import ClientError, ConnectionLost, from_transport
 from streamlog.client.produce.batch_builder import entry_parts
 from streamlog.client.produce.partition_queue import Batch, PartitionQueue
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import ClientStream, TransportError
+from streamlog.client.transport import ClientStream, Clock, TransportError
 from streamlog.v1.log_service_pb2 import ProduceResponse, ProduceResult
 
 UNANSWERED_BATCHES_MAX: Final = 64
@@ -64,6 +65,8 @@ class _OpenStream:
         self.limits = limits
         self.unanswered: dict[int, Batch] = {}
         self.unanswered_bytes = 0
+        self.advanced_ms = -math.inf
+        """When the oldest request was last answered."""
         self.lost = False
 
     @property
@@ -78,10 +81,10 @@ class _OpenStream:
 class LeaderStream:
     """The producer's way to one leader."""
 
-    def __init__(self, connection: Connection, owner: StreamOwner) -> None:
+    def __init__(self, connection: Connection, owner: StreamOwner, clock: Clock) -> None:
         self.address = connection.address
         self._connection = connection
-        self._owner = owner
+        self._owner, self._clock = owner, clock
         self._ready: OrderedDict[PartitionQueue, None] = OrderedDict()
         self._wake = asyncio.Event()
         self._open: _OpenStream | None = None
@@ -107,11 +110,12 @@ class LeaderStream:
         queues, self._ready = list(self._ready), OrderedDict()
         return queues
 
-    def oldest_sent_ms(self) -> float | None:
-        """When the oldest unanswered request was sent; None when there is none."""
-        if self._open is None:
+    def stalled_since_ms(self) -> float | None:
+        """Since when the oldest unanswered request is the oldest: under a quota it has waited behind
+        others before. None when there is none."""
+        if self._open is None or not self._open.unanswered:
             return None
-        return next((batch.sent_ms for batch in self._open.unanswered.values()), None)
+        return max(self._open.advanced_ms, next(iter(self._open.unanswered.values())).sent_ms)
 
     def break_off(self, error: ClientError) -> None:
         """Give the open call up: its leader does not answer."""
@@ -192,11 +196,14 @@ class LeaderStream:
         self._lose(stream, await received(stream.call, self.address, ProduceResponse, take))
 
     def _take(self, stream: _OpenStream, response: ProduceResponse, _: int) -> None:
+        oldest = next(iter(stream.unanswered), None)
         for result in response.results:
             batch = stream.unanswered.pop(result.request_id, None)
             if batch is not None:
                 stream.unanswered_bytes -= len(batch.payload or b"")
                 self._owner.on_result(batch, result)
+        if oldest not in stream.unanswered:
+            stream.advanced_ms = self._clock.monotonic_ms()
         if self._ready:
             self._wake.set()
 

@@ -16,10 +16,10 @@ from typing import Final
 
 from streamlog.client.arguments import milliseconds
 from streamlog.model.errors import Reason
+from streamlog.model.record_set import HEADERS_MAX
 
 RECORDS_MAX: Final = 16_384
 """Records in one batch."""
-HEADERS_MAX: Final = 255
 HEADER_NAME_BYTES_MAX: Final = 255
 BATCH_CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
 """Largest uncompressed payload."""

@@ -16,6 +16,7 @@ from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import LOG_SERVICE, NodeLimits
 from streamlog.client.errors import (
+    DENIALS,
     ClientError,
     ConnectionLost,
     DeliveryTimedOut,
@@ -24,6 +25,7 @@ from streamlog.client.errors import (
     copy_of,
     defect,
     from_wire,
+    naming_topic,
     rejected,
 )
 from streamlog.client.produce.accumulator import Accumulator
@@ -48,7 +50,12 @@ UNKNOWN_TOPIC_WAIT_MS: Final = 5_000
 HOUSEKEEPING_MS_MAX: Final = 500
 
 _BUSY_REASONS: Final = frozenset(
-    {Reason.OVERLOADED.name, Reason.TOO_MANY_INFLIGHT.name, Reason.DISK_FULL.name}
+    {
+        Reason.OVERLOADED.name,
+        Reason.TOO_MANY_INFLIGHT.name,
+        Reason.DISK_FULL.name,
+        Reason.QUOTA_EXCEEDED.name,
+    }
 )
 """The leader is the right one; metadata would tell nothing new."""
 _SEQUENCE_REASONS: Final = frozenset(
@@ -173,7 +180,7 @@ class Sender:
         stream = self._streams.get(address)
         if stream is None:
             stream = self._streams[address] = LeaderStream(
-                self._metadata.connections.to(address), self
+                self._metadata.connections.to(address), self, self._clock
             )
         stream.submit(queue)
 
@@ -242,7 +249,7 @@ class Sender:
             self._resolve(batch, result.base_offset, result.append_time_ms)
             due = queue.on_stored(batch)
         else:
-            error = from_wire(result.error)
+            error = naming_topic(from_wire(result.error), queue.topic)
             if error.reason == Reason.DUPLICATE_SEQUENCE.name:
                 # Older than the window of five: stored long ago, at a place nobody remembers.
                 self._resolve(batch, -1)
@@ -267,7 +274,10 @@ class Sender:
         """The leader could not be reached; nothing was sent."""
         for queue in queues:
             self._seal_overdue(queue)
-            if queue.waiting:
+            if isinstance(error, DENIALS):
+                self._fail_waiting(queue, error)
+                self.pump(queue)
+            elif queue.waiting:
                 queue.waiting[0].last_error = error
                 self._block(queue, error)
 
@@ -335,6 +345,9 @@ class Sender:
 
     def _on_metadata(self) -> None:
         """New metadata: move partitions whose leader is another now."""
+        for queue in [*self._blocked, *self._leaderless]:
+            if denial := self._metadata.denial(queue.topic):
+                self._fail_waiting(queue, denial)
         waiting_for_leader = False
         for queue, (_, failed) in list(self._blocked.items()):
             if failed is None:
@@ -440,8 +453,8 @@ class Sender:
                     break
                 self._expire(batch)
             for stream in self._streams.values():
-                sent_ms = stream.oldest_sent_ms()
-                if sent_ms is not None and now_ms - sent_ms >= self._policy.request_timeout_ms:
+                since_ms = stream.stalled_since_ms()
+                if since_ms is not None and now_ms - since_ms >= self._policy.request_timeout_ms:
                     message = (
                         f"{stream.address} did not answer within "
                         f"{self._policy.request_timeout_ms:.0f} ms"

@@ -42,6 +42,10 @@ DESTROY = {
     ("cluster", "force-recover"),
     ("node", "remove"),
     ("node", "replace"),
+    ("user", "delete"),
+    ("user", "password"),
+    ("key", "delete"),
+    ("role", "delete"),
 }
 PLANS = {("cluster", "rebalance"), ("group", "reset")}
 """Without --yes they only show what would be done."""

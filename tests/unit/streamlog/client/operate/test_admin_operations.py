@@ -61,9 +61,9 @@ class Answering:
     inner: Channel
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        if "AdminService" not in method:
-            return await self.inner.unary(method, request, timeout_ms)
         name = method.rpartition("/")[2]
+        if "AdminService" not in method and name not in self.nodes.answers[self.address]:
+            return await self.inner.unary(method, request, timeout_ms)
         self.nodes.calls.append((self.address, name, request))
         answer = self.nodes.answers[self.address][name](request)
         if isinstance(answer, TransportError):
@@ -144,8 +144,8 @@ async def test_leaders_are_asked_how_far_their_moves_are() -> None:
     copies = [pb.ReplicaCopy(node_id=4, end_offset=60)]
     known = {"progress_known": True, "start_offset": 20, "end_offset": 100}
 
-    def cluster(_: bytes) -> pb.DescribeClusterResponse:
-        return pb.DescribeClusterResponse(
+    def cluster(_: bytes) -> log.GetMetadataResponse:
+        return log.GetMetadataResponse(
             nodes=[
                 log.Node(node_id=1, address="one:1", live=True),
                 log.Node(node_id=2, address="two:1", live=True),
@@ -157,7 +157,7 @@ async def test_leaders_are_asked_how_far_their_moves_are() -> None:
     nodes = Nodes(
         {
             "one:1": {
-                "DescribeCluster": cluster,
+                "GetMetadata": cluster,
                 "ListMoves": lambda _: pb.ListMovesResponse(
                     moves=[move(2, 4), move(1, 2), move(0, 1, **known), move(3, 3), move(4, 2)]
                 ),

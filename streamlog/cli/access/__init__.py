@@ -1,0 +1,1 @@
+"""Commands for who may do what: users, API keys, roles, ACLs and quotas."""

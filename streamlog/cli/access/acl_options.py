@@ -1,0 +1,126 @@
+"""From the options of a command to resources and ACLs."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import typer
+
+from streamlog.cli.completion import complete_groups, complete_topics
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.access.entries import ANY, OPERATIONS, ROLE, USER, Acl, Operation, ResourceType
+
+Resource = tuple[ResourceType, str]
+
+_BY_WORD: Final = {each.name.lower().replace("_", "-"): each for each in Operation}
+
+Principal = Annotated[
+    str,
+    typer.Argument(metavar="PRINCIPAL", help="A user's name, Role:NAME, or '*' for all users."),
+]
+Topics = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--topic",
+        metavar="NAME",
+        help="A topic, or '*'; may be repeated.",
+        autocompletion=complete_topics,
+    ),
+]
+Groups = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--group",
+        metavar="NAME",
+        help="A consumer group, or '*'; may be repeated.",
+        autocompletion=complete_groups,
+    ),
+]
+Cluster = Annotated[bool, typer.Option("--cluster", help="The cluster: its nodes, users and ACLs.")]
+Prefix = Annotated[bool, typer.Option("--prefix", help="All names that begin with those given.")]
+Operations = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--operation",
+        metavar="NAMES",
+        help=f"Separated by commas, or repeated: {', '.join(_BY_WORD)}.",
+    ),
+]
+AsProducer = Annotated[bool, typer.Option("--producer", help="Short for write on the topics.")]
+AsConsumer = Annotated[
+    bool, typer.Option("--consumer", help="Short for read on the topics and groups.")
+]
+
+
+def principal_of(text: str) -> str:
+    """As ACLs have it."""
+    for kind in (USER, ROLE):
+        if text.lower().startswith(kind.lower()):
+            return kind + text[len(kind) :]
+    return USER + text
+
+
+def resources_of(
+    topics: list[str] | None, groups: list[str] | None, cluster: bool, *, needed: bool = True
+) -> list[Resource]:
+    """Raises CommandFailed when there are none, and they are `needed`."""
+    resources = [
+        *((ResourceType.TOPIC, name) for name in topics or ()),
+        *((ResourceType.GROUP, name) for name in groups or ()),
+        *[(ResourceType.CLUSTER, ANY)] * cluster,
+    ]
+    if needed and not resources:
+        raise CommandFailed("name a resource: --topic, --group or --cluster", EXIT_USAGE)
+    for _, name in resources:
+        if name != ANY and name.endswith(ANY):
+            raise CommandFailed(
+                f"{name!r} is no name; an ACL for all that begin so has {name[:-1]!r} and --prefix",
+                EXIT_USAGE,
+            )
+    return resources
+
+
+def acls_of(
+    principal: str,
+    resources: list[Resource],
+    words: list[str] | None,
+    *,
+    producer: bool,
+    consumer: bool,
+    prefix: bool,
+    deny: bool,
+) -> list[Acl]:
+    """Each operation on those of the resources that have it.
+
+    Raises CommandFailed when an operation or a resource would be left without an ACL.
+    """
+    operations = [_operation(word) for each in words or () for word in each.split(",")]
+    operations += [Operation.WRITE] * producer + [Operation.READ] * consumer
+    if not operations:
+        raise CommandFailed("name an operation: --operation, --producer or --consumer", EXIT_USAGE)
+    who = principal_of(principal)
+    acls = [
+        Acl(who, operation, kind, name, prefix and name != ANY, deny)
+        for kind, name in resources
+        for operation in operations
+        if operation in (Operation.ALL, *OPERATIONS[kind])
+    ]
+    kinds, used = {acl.resource_type for acl in acls}, {acl.operation for acl in acls}
+    for kind, _ in resources:
+        for operation in operations:
+            if kind not in kinds or operation not in used:
+                allowed = ", ".join(word for word in _BY_WORD if _BY_WORD[word] in OPERATIONS[kind])
+                raise CommandFailed(
+                    f"a {kind.name.lower()} has no operation {operation.name.lower()}; it has {allowed}",
+                    EXIT_USAGE,
+                )
+    return acls
+
+
+def _operation(word: str) -> Operation:
+    operation = _BY_WORD.get(word.strip().lower().replace("_", "-"))
+    if operation is None:
+        raise CommandFailed(
+            f"--operation is {word!r}; allowed are {', '.join(_BY_WORD)}", EXIT_USAGE
+        )
+    return operation

@@ -1,0 +1,136 @@
+"""`streamlog acl`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from streamlog.cli.access.acl_options import (
+    AsConsumer,
+    AsProducer,
+    Cluster,
+    Groups,
+    Operations,
+    Prefix,
+    Principal,
+    Resource,
+    Topics,
+    acls_of,
+    principal_of,
+    resources_of,
+)
+from streamlog.cli.access.changes import Force, altering, change
+from streamlog.cli.access.rows import only, row_of
+from streamlog.cli.command import Command, Group
+from streamlog.cli.options import DryRun
+from streamlog.cli.output import Output, OutputOption, show
+from streamlog.cli.target import Target
+from streamlog.model.access.entries import ANY, Acl
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+
+def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
+    def add(
+        target: Target,
+        principal: Principal,
+        topics: Topics = None,
+        groups: Groups = None,
+        cluster: Cluster = False,
+        prefix: Prefix = False,
+        words: Operations = None,
+        producer: AsProducer = False,
+        consumer: AsConsumer = False,
+        force: Force = False,
+        dry_run: DryRun = False,
+        output: OutputOption = Output.TABLE,
+    ) -> None:
+        on = resources_of(topics, groups, cluster)
+        acls = acls_of(
+            principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
+        )
+        change(target, altering(put=acls, force=force), output, dry_run=dry_run)
+
+    add.__doc__ = help_text
+    return add
+
+
+def delete(
+    target: Target,
+    principal: Principal,
+    topics: Topics = None,
+    groups: Groups = None,
+    cluster: Cluster = False,
+    prefix: Prefix = False,
+    words: Operations = None,
+    producer: AsProducer = False,
+    consumer: AsConsumer = False,
+    deny: Annotated[bool, typer.Option("--deny", help="ACLs that deny, not allow.")] = False,
+    force: Force = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Delete ACLs, named as they were added.
+
+    When one of them does not exist, none is deleted. Another ACL may still allow the same:
+    'streamlog access check' tells.
+    """
+    on = resources_of(topics, groups, cluster)
+    acls = acls_of(
+        principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
+    )
+    change(target, altering(remove=acls, force=force), output, dry_run=dry_run)
+
+
+async def list_acls(
+    admin: Admin,
+    principal: Annotated[
+        str | None, typer.Argument(metavar="[PRINCIPAL]", help="Only the ACLs that name it.")
+    ] = None,
+    topics: Topics = None,
+    groups: Groups = None,
+    cluster: Cluster = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """List ACLs: all, or those that apply to some resources."""
+    resources = resources_of(topics, groups, cluster, needed=False)
+    rows = [
+        row_of(acl)
+        for acl in only(Acl, await admin.describe_access())
+        if principal is None or acl.principal == principal_of(principal)
+        if not resources or any(_applies(acl, resource) for resource in resources)
+    ]
+    show(rows, output, none="no such ACLs; 'streamlog acl allow' adds one")
+
+
+def _applies(acl: Acl, resource: Resource) -> bool:
+    kind, name = resource
+    fits = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)
+    return acl.resource_type is kind and (fits or name == ANY)
+
+
+COMMANDS = Group(
+    "acl",
+    "ACLs: who may do what.",
+    Command(
+        "allow",
+        _adding(
+            "Allow operations on topics, groups or the cluster.\n\n"
+            "Read, write, delete and alter include describe. What no ACL allows is denied.",
+            deny=False,
+        ),
+        "streamlog acl allow shop --producer --topic orders",
+        "streamlog acl allow Role:analysts --consumer --topic sales. --group reports. --prefix",
+        "streamlog acl allow alice --operation create,delete --topic test- --prefix",
+    ),
+    Command(
+        "deny",
+        _adding("Deny operations, whatever other ACLs allow.", deny=True),
+        "streamlog acl deny Role:analysts --operation all --topic sales.cards",
+    ),
+    Command("list", list_acls, "streamlog acl list alice", "streamlog acl list --topic orders"),
+    Command("delete", delete, "streamlog acl delete shop --producer --topic orders"),
+)

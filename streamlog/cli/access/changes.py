@@ -1,0 +1,100 @@
+"""How every change of access is made: shown first if it is asked about, done, and reported."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from streamlog.cli.access.new_secret import NewSecret
+from streamlog.cli.access.rows import KINDS, row_of
+from streamlog.cli.confirm import confirm
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.output import Output, say
+from streamlog.cli.remote import admin_of, run
+from streamlog.cli.target import Target
+from streamlog.model.access.entries import AccessEntry
+
+if TYPE_CHECKING:
+    from streamlog.client import AccessChange, Admin
+
+Alter = Callable[["Admin", bool], Awaitable["AccessChange"]]
+"""Makes the change; with True it only tells what would change."""
+
+Force = Annotated[
+    bool, typer.Option("--force", help="Although you could not change access afterwards.")
+]
+
+
+def altering(
+    *, put: Sequence[AccessEntry] = (), remove: Sequence[AccessEntry] = (), force: bool = False
+) -> Alter:
+    """A change whose entries are known beforehand."""
+    return lambda admin, only: admin.alter_access(
+        put=put, remove=remove, force=force, validate_only=only
+    )
+
+
+def change(
+    target: Target,
+    alter: Alter,
+    output: Output,
+    *,
+    dry_run: bool,
+    yes: bool = True,
+    secret: NewSecret | None = None,
+) -> None:
+    """`yes` False: ask first. `secret`: made for this change. Raises CommandFailed, typer.Abort."""
+    from streamlog.client import ClientError
+
+    async def work() -> AccessChange:
+        async with admin_of(target) as admin:
+            if dry_run:
+                return await alter(admin, True)
+            if not yes:
+                typer.echo("\n".join(_lines(await alter(admin, True), done=False)), err=True)
+                await confirm(f"do that at {target.bootstrap}?", yes=False)
+            try:
+                with secret.kept() if secret else nullcontext():
+                    return await alter(admin, False)
+            except ClientError as error:
+                if error.indefinite:
+                    raise CommandFailed(f"{error}; it may have been done all the same") from error
+                raise
+
+    _report(run(work(), target), {} if dry_run or not secret else secret.shown, dry_run, output)
+
+
+def _report(made: AccessChange, secret: dict[str, str], dry_run: bool, output: Output) -> None:
+    lines = _lines(made, done=not dry_run)
+    lines += [f"{name.replace('_', ' ')}: {value}" for name, value in secret.items()]
+    content = {
+        "added": _rows(made.added),
+        "removed": _rows(made.removed),
+        "unconfirmed_nodes": made.unconfirmed_node_ids,
+        "dry_run": dry_run,
+        **secret,
+    }
+    say("\n".join(lines), content, output)
+    for node in made.unconfirmed_node_ids:
+        typer.echo(
+            f"warning: node {node} has not confirmed it; if that node runs but is cut off, it goes by"
+            " the old rules until it catches up ('streamlog cluster status')",
+            err=True,
+        )
+
+
+def _rows(entries: Sequence[AccessEntry]) -> list[dict[str, Any]]:
+    return [{"kind": KINDS[type(entry)], **row_of(entry)} for entry in entries]
+
+
+def _lines(made: AccessChange, *, done: bool) -> list[str]:
+    added, removed = (dict.fromkeys(map(str, each)) for each in (made.added, made.removed))
+    remove, add, alter = (
+        ("removed", "added", "changed") if done else ("would remove", "would add", "would change")
+    )
+    lines = [f"{remove}: {text}" for text in removed if text not in added]
+    lines += [f"{alter if text in removed else add}: {text}" for text in added]
+    return lines or ["nothing to change: it is so already"]

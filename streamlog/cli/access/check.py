@@ -1,0 +1,79 @@
+"""`streamlog access`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from streamlog.cli.access.acl_options import Cluster, Groups, Topics, resources_of
+from streamlog.cli.access.rows import names_cell, row_of
+from streamlog.cli.command import Command, Group
+from streamlog.cli.output import Cell, Output, OutputOption, say, show, table
+from streamlog.model.access.entries import USER
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+_NOT_ENFORCED: Final = {
+    "off": "everybody may do everything",
+    "optional": "who does not log in may do everything",
+}
+
+
+async def check(
+    admin: Admin,
+    user: Annotated[
+        str,
+        typer.Option(
+            "--user",
+            metavar="NAME",
+            help="Whom it is about; here --login says who logs in. Default: all whom an ACL names.",
+        ),
+    ] = "",
+    topics: Topics = None,
+    groups: Groups = None,
+    cluster: Cluster = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Show who may do what with a resource, and why.
+
+    The resource need not exist. Roles that a JWT brings along are not known here.
+    """
+    rows = [
+        {
+            "resource": kind.name.lower(),
+            "name": name,
+            "principal": each.principal,
+            "operation": each.operation.name,
+            "allowed": each.allowed,
+            "acl": Cell(each.acl and row_of(each.acl), str(each.acl or "none allows it")),
+        }
+        for kind, name in resources_of(topics, groups, cluster)
+        for each in await admin.check_access(kind, name, user=user.removeprefix(USER))
+    ]
+    show(rows, output, none="no ACL allows anybody anything there")
+    mode = (await admin.who_am_i()).authentication
+    if mode in _NOT_ENFORCED:
+        typer.echo(f"note: authentication is {mode}: {_NOT_ENFORCED[mode]}", err=True)
+
+
+async def whoami(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+    """Show whom the cluster takes you for."""
+    identity = await admin.who_am_i()
+    row = {**asdict(identity), "roles": names_cell(list(identity.roles))}
+    say(table([row]), row, output)
+
+
+COMMANDS = Group(
+    "access",
+    "Who may do what, and who you are.",
+    Command(
+        "check",
+        check,
+        "streamlog access check --user alice --topic orders",
+        "streamlog access check --cluster",
+    ),
+    Command("whoami", whoami, "streamlog access whoami"),
+)

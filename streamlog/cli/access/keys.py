@@ -1,0 +1,95 @@
+"""`streamlog key`."""
+
+from __future__ import annotations
+
+import re
+import secrets
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from streamlog.cli.access.changes import altering, change
+from streamlog.cli.access.new_secret import NewSecret, SaveTo
+from streamlog.cli.access.rows import only, row_of
+from streamlog.cli.access.users import UserName
+from streamlog.cli.command import Command, Group
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import DryRun, Yes
+from streamlog.cli.output import Output, OutputOption, show
+from streamlog.cli.target import Target
+from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, ApiKey, new_api_key
+from streamlog.model.settings.quantity import parse_quantity
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+LIFETIME_MS_MAX: Final = 36_500 * 86_400_000
+
+
+def _lifetime_ms(text: str) -> int:
+    lifetime_ms = None if text.isdigit() else parse_quantity(text, "ms")
+    if lifetime_ms is None or not 1_000 <= lifetime_ms <= LIFETIME_MS_MAX:
+        raise typer.BadParameter(f"{text!r} is not a time of 1s to 36500d with its unit, like 90d")
+    return lifetime_ms
+
+
+def create(
+    target: Target,
+    name: UserName,
+    expires_in: Annotated[
+        int | None,
+        typer.Option(metavar="TIME", parser=_lifetime_ms, help="Like 12h or 90d. Default: never."),
+    ] = None,
+    description: Annotated[str, typer.Option(metavar="TEXT", help="What it is for.")] = "",
+    save_to: SaveTo = None,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Create an API key that has the rights of a user.
+
+    Clients take its token from a file (--token-file). The cluster keeps only a hash of it.
+    """
+    key, token = new_api_key(name, secrets.token_bytes(API_KEY_RANDOM_BYTES))
+    until_ms = time.time_ns() // 1_000_000 + expires_in if expires_in else 0
+    alter = altering(put=[replace(key, expires_at_ms=until_ms, description=description)])
+    change(target, alter, output, dry_run=dry_run, secret=NewSecret("token", token, save_to))
+
+
+async def list_keys(
+    admin: Admin,
+    name: Annotated[str | None, typer.Argument(metavar="[USER]", help="Only its keys.")] = None,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """List API keys."""
+    keys = only(ApiKey, await admin.describe_access())
+    rows = [row_of(key) for key in keys if name in (None, key.user)]
+    show(rows, output, none=f"no API keys; make one: streamlog key create {name or 'USER'}")
+
+
+def delete(
+    target: Target,
+    ids: Annotated[
+        list[str], typer.Argument(metavar="KEY...", help="Ids, as 'streamlog key list' shows them.")
+    ],
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Revoke API keys; their streams end."""
+    if not all(re.fullmatch("[0-9a-f]{16}", each) for each in ids):
+        # Neither shown nor sent: it may be a whole token.
+        raise CommandFailed(
+            "the id of a key has 16 hexadecimal digits: the ID of slk_ID_SECRET", EXIT_USAGE
+        )
+    change(target, altering(remove=list(map(ApiKey, ids))), output, dry_run=dry_run, yes=yes)
+
+
+COMMANDS = Group(
+    "key",
+    "API keys: tokens for programs.",
+    Command("create", create, "streamlog key create shop --expires-in 90d --save-to shop.key"),
+    Command("list", list_keys, "streamlog key list", "streamlog key list shop -o json"),
+    Command("delete", delete, "streamlog key delete 3f9c2a7d51e08b64"),
+)

@@ -1,0 +1,71 @@
+"""A password or an API key that a command makes: shown once, or written to a new file.
+
+Invariant: a secret that may be in force reaches its owner, also after a timeout or Ctrl-C.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+
+SaveTo = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="FILE",
+        help="Write the secret to a new file that only you can read. Default: show it, once.",
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class NewSecret:
+    """Raises CommandFailed when the file exists."""
+
+    name: str
+    value: str = field(repr=False)
+    file: Path | None
+
+    def __post_init__(self) -> None:
+        if self.file is not None and os.path.lexists(self.file):
+            raise CommandFailed(f"--save-to {self.file} exists; name a new file", EXIT_USAGE)
+
+    @property
+    def shown(self) -> dict[str, str]:
+        """The secret, or where it is."""
+        return {f"{self.name}_file": str(self.file)} if self.file else {self.name: self.value}
+
+    @contextmanager
+    def kept(self) -> Iterator[None]:
+        """Around the call that puts it in force. Raises CommandFailed."""
+        from streamlog.client import ClientError
+
+        if self.file:
+            self._write(self.file)
+        try:
+            yield
+        except BaseException as error:
+            refused = isinstance(error, ClientError) and not error.indefinite
+            if not refused and not isinstance(error, ValueError):
+                where = f"in {self.file}" if self.file else self.value
+                typer.echo(f"if the change was made, the {self.name} is {where}")
+            elif self.file:
+                self.file.unlink(missing_ok=True)
+            raise
+
+    def _write(self, path: Path) -> None:
+        try:
+            with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+                print(self.value, file=file, flush=True)
+                os.fsync(file)
+        except OSError as error:
+            raise CommandFailed(
+                f"can not write {path}: {error.strerror}; nothing was changed", EXIT_USAGE
+            ) from error

@@ -1,0 +1,96 @@
+"""`streamlog quota`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.access.changes import altering, change
+from streamlog.cli.access.rows import only, row_of
+from streamlog.cli.command import Command, Group
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import RATE_MAX, DryRun, number_option
+from streamlog.cli.output import Output, OutputOption, show
+from streamlog.cli.target import Target
+from streamlog.model.access.entries import Quota
+from streamlog.model.settings.quantity import parse_quantity
+
+if TYPE_CHECKING:
+    from streamlog.client import AccessChange, Admin
+
+BYTES_PER_SECOND_MAX: Final = 1 << 40
+
+_User = Annotated[
+    str, typer.Argument(metavar="USER", help="Or '*': each user without a quota of its own.")
+]
+
+
+def _bytes_per_second(text: str) -> int:
+    rate = parse_quantity(text, "bytes/s")
+    if rate is None or not 0 <= rate <= BYTES_PER_SECOND_MAX:
+        raise typer.BadParameter(f"{text!r} is not a size of 0 to 1TiB, like 500KB or 10MiB")
+    return rate
+
+
+def _size(meaning: str) -> Any:
+    return typer.Option(metavar="SIZE", parser=_bytes_per_second, help=meaning)
+
+
+def _number(meaning: str) -> Any:
+    return number_option(low=0, high=RATE_MAX, meaning=meaning)
+
+
+def set_quota(
+    target: Target,
+    name: _User,
+    produce: Annotated[int | None, _size("Bytes a second that it writes, like 10MiB.")] = None,
+    fetch: Annotated[int | None, _size("Bytes a second that it reads.")] = None,
+    calls: Annotated[int | None, _number("Calls a second.")] = None,
+    changes: Annotated[int | None, _number("Changes of the metadata a second.")] = None,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Limit what a user may use of each node.
+
+    0 is unlimited. Rates that are not named stay as they are in the user's own quota; those of '*'
+    do not apply to a user that has one.
+    """
+    wanted = (produce, fetch, calls, changes)
+    if all(rate is None for rate in wanted):
+        raise CommandFailed("name a rate: --produce, --fetch, --calls or --changes", EXIT_USAGE)
+
+    async def alter(admin: Admin, dry: bool) -> AccessChange:
+        quotas = {each.user: each for each in only(Quota, await admin.describe_access())}
+        before = quotas.get(name, Quota(name)).rates.values()
+        rates = (old if new is None else new for old, new in zip(before, wanted, strict=True))
+        return await admin.alter_access(put=[Quota(name, *rates)], validate_only=dry)
+
+    change(target, alter, output, dry_run=dry_run)
+
+
+async def list_quotas(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+    """List quotas."""
+    rows = [row_of(quota) for quota in only(Quota, await admin.describe_access())]
+    show(rows, output, none="no quotas; 'streamlog quota set' makes one")
+
+
+def delete(
+    target: Target, name: _User, dry_run: DryRun = False, output: OutputOption = Output.TABLE
+) -> None:
+    """Delete a user's quota; that of '*' applies then."""
+    change(target, altering(remove=[Quota(name)]), output, dry_run=dry_run)
+
+
+COMMANDS = Group(
+    "quota",
+    "Quotas: how much a user may use.",
+    Command(
+        "set",
+        set_quota,
+        "streamlog quota set shop --produce 10MiB --fetch 50MiB",
+        "streamlog quota set '*' --changes 5",
+    ),
+    Command("list", list_quotas, "streamlog quota list"),
+    Command("delete", delete, "streamlog quota delete shop"),
+)

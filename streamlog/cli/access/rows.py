@@ -1,0 +1,60 @@
+"""Entries as rows of tables and of JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final, TypeVar, assert_never
+
+from streamlog.cli.output import Cell
+from streamlog.model.access.entries import AccessEntry, Acl, ApiKey, Quota, RoleMember, User
+from streamlog.model.settings.quantity import quantity_text
+
+EntryT = TypeVar("EntryT")
+
+KINDS: Final = {User: "user", ApiKey: "key", RoleMember: "role", Acl: "acl", Quota: "quota"}
+"""As their commands are called."""
+
+
+def only(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
+    """Those of one kind."""
+    return [entry for entry in entries if isinstance(entry, kind)]
+
+
+def names_cell(names: list[str]) -> Cell:
+    """Several; a table shows a dash for none."""
+    return Cell(names, names or None)
+
+
+def row_of(entry: AccessEntry) -> dict[str, Any]:
+    """Without secrets."""
+    match entry:
+        case User():
+            return {"user": entry.name, "password": bool(entry.credentials)}
+        case ApiKey():
+            return {
+                "key": entry.key_id,
+                "user": entry.user,
+                "expires_at_ms": entry.expires_at_ms or Cell(None, "never"),
+                "description": entry.description,
+            }
+        case RoleMember():
+            return {"role": entry.role, "user": entry.user}
+        case Acl():
+            return {
+                "principal": entry.principal,
+                "permission": "deny" if entry.deny else "allow",
+                "operation": entry.operation.name,
+                "resource": entry.resource_type.name.lower(),
+                "name": entry.name,
+                "match": "prefix" if entry.prefixed else "literal",
+            }
+        case Quota():
+            rates = {name: _rate_cell(name, rate) for name, rate in entry.rates.items()}
+            return {"user": entry.user, **rates}
+        case _:
+            assert_never(entry)
+
+
+def _rate_cell(name: str, rate: int) -> Cell:
+    text = quantity_text(rate, "bytes" if "bytes" in name else "")
+    return Cell(rate, text if rate else "unlimited")

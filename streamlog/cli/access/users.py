@@ -1,0 +1,196 @@
+"""`streamlog user`."""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from streamlog.cli.access.changes import Force, altering, change
+from streamlog.cli.access.new_secret import NewSecret, SaveTo
+from streamlog.cli.access.rows import names_cell, only, row_of
+from streamlog.cli.command import Command, Group
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.names import hint
+from streamlog.cli.options import DryRun, Yes
+from streamlog.cli.output import Output, OutputOption, say, show, table
+from streamlog.cli.security import ask_password
+from streamlog.cli.target import Target
+from streamlog.model.access.entries import (
+    ANY,
+    OIDC,
+    ROLE,
+    USER,
+    Acl,
+    ApiKey,
+    Quota,
+    RoleMember,
+    User,
+)
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+PASSWORD_BYTES: Final = 16
+
+UserName = Annotated[str, typer.Argument(metavar="USER", help="Name of the user.")]
+_FromFile = Annotated[
+    Path | None,
+    typer.Option("--new-password-file", metavar="FILE", help="Take the password from a file."),
+]
+_Prompt = Annotated[bool, typer.Option("--prompt", help="Ask for the password at the terminal.")]
+_Without = Annotated[
+    bool, typer.Option("--no-password", help="None: it logs in by API key or certificate only.")
+]
+
+
+def create(
+    target: Target,
+    name: Annotated[
+        str, typer.Argument(metavar="USER", help="1 to 128 characters of [a-zA-Z0-9._@-].")
+    ],
+    roles: Annotated[
+        list[str] | None, typer.Option("--role", metavar="ROLE", help="Its role; may be repeated.")
+    ] = None,
+    save_to: SaveTo = None,
+    from_file: _FromFile = None,
+    prompt: _Prompt = False,
+    without: _Without = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Create a user, by default with a generated password.
+
+    It may do nothing until an ACL allows it, or one of its roles.
+    """
+    password, secret = _password(name, save_to, from_file, prompt, without)
+    change(
+        target,
+        lambda admin, dry: admin.create_user(name, password, roles=roles or (), validate_only=dry),
+        output,
+        dry_run=dry_run,
+        secret=secret,
+    )
+
+
+def set_password(
+    target: Target,
+    name: UserName,
+    save_to: SaveTo = None,
+    from_file: _FromFile = None,
+    prompt: _Prompt = False,
+    without: _Without = False,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Replace a user's password, by default with a generated one.
+
+    Sessions and streams of the old password end. API keys stay.
+    """
+    password, secret = _password(name, save_to, from_file, prompt, without)
+    change(
+        target,
+        lambda admin, dry: admin.set_password(name, password, validate_only=dry),
+        output,
+        dry_run=dry_run,
+        yes=yes,
+        secret=secret,
+    )
+
+
+def _password(
+    name: str, save_to: Path | None, from_file: Path | None, prompt: bool, without: bool
+) -> tuple[str | None, NewSecret | None]:
+    """The password, and how it gets to its owner if it is generated. Raises CommandFailed."""
+    from streamlog.client.connections.credential_files import read_secret
+    from streamlog.client.security import checked_password
+
+    flag = "--new-password-file"
+    if sum(map(bool, (save_to, from_file, prompt, without))) > 1:
+        raise CommandFailed(
+            f"give only one of --save-to, {flag}, --prompt and --no-password", EXIT_USAGE
+        )
+    if without:
+        return None, None
+    if prompt:
+        typed = ask_password(f"new password of {name}", flag)
+        if ask_password("the same again", flag) != typed:
+            raise CommandFailed("the two passwords differ; nothing was changed", EXIT_USAGE)
+        return typed, None
+    if from_file:
+        try:
+            text = read_secret(flag, from_file, once=True)
+            return checked_password(f"{flag} {from_file}", text), None
+        except ValueError as error:
+            raise CommandFailed(str(error), EXIT_USAGE) from None
+    generated = secrets.token_hex(PASSWORD_BYTES)
+    return generated, NewSecret("password", generated, save_to)
+
+
+async def list_users(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+    """List users."""
+    entries = await admin.describe_access()
+    keys = Counter(key.user for key in only(ApiKey, entries))
+    roles: dict[str, list[str]] = {}
+    for member in only(RoleMember, entries):
+        roles.setdefault(member.user, []).append(member.role)
+    rows = [
+        {**row_of(user), "keys": keys[user.name], "roles": names_cell(roles.get(user.name, []))}
+        for user in only(User, entries)
+    ]
+    show(rows, output, none="no users; make one: streamlog user create NAME")
+
+
+async def describe(admin: Admin, name: UserName, output: OutputOption = Output.TABLE) -> None:
+    """Show a user's roles, API keys, ACLs and quota.
+
+    The ACLs of its roles and those for all users are among them.
+    """
+    entries = await admin.describe_access()
+    users = {user.name: user for user in only(User, entries)}
+    if name not in users and not name.startswith(OIDC):
+        raise CommandFailed(f"there is no user {name!r}; {hint('user', name, list(users))}")
+    roles = [member.role for member in only(RoleMember, entries) if member.user == name]
+    principals = {USER + name, USER + ANY, *(ROLE + role for role in roles)}
+    own = {**row_of(users.get(name, User(name))), "roles": names_cell(roles)}
+    keys = [row_of(key) for key in only(ApiKey, entries) if key.user == name]
+    acls = [row_of(acl) for acl in only(Acl, entries) if acl.principal in principals]
+    quotas = {quota.user: row_of(quota) for quota in only(Quota, entries)}
+    quota = quotas.get(name, quotas.get(ANY))
+    tables = [table(rows) for rows in ([own], keys, acls, [quota] if quota else []) if rows]
+    say("\n\n".join(tables), {**own, "keys": keys, "acls": acls, "quota": quota}, output)
+
+
+def delete(
+    target: Target,
+    name: UserName,
+    force: Force = False,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Delete a user with its API keys, roles, ACLs and quota.
+
+    Its sessions and streams end, and its certificates are refused.
+    """
+    change(target, altering(remove=[User(name)], force=force), output, dry_run=dry_run, yes=yes)
+
+
+COMMANDS = Group(
+    "user",
+    "Users and their passwords.",
+    Command(
+        "create",
+        create,
+        "streamlog user create alice --role analysts",
+        "streamlog user create shop --save-to shop.password",
+    ),
+    Command("list", list_users, "streamlog user list"),
+    Command("describe", describe, "streamlog user describe alice"),
+    Command("password", set_password, "streamlog user password alice --prompt"),
+    Command("delete", delete, "streamlog user delete alice --dry-run"),
+)

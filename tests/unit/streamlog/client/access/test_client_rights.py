@@ -1,0 +1,180 @@
+"""Every operation of the client, by a caller without a login, without grants, with exactly the grants of
+its rule, and as a node."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import re
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import streamlog.client
+from streamlog.client import (
+    Acl,
+    Admin,
+    AuthenticationFailed,
+    Client,
+    ClientError,
+    PartitionAssignment,
+    PermissionDenied,
+    Quota,
+    ResourceType,
+    Worker,
+)
+from streamlog.model.access.rules import RULES, Callers
+from tests.fakes.client_world import ClientWorld, simulated
+
+RULE = {
+    name: rule
+    for service, rules in RULES.items()
+    if service.startswith("streamlog.v1.")
+    for name, rule in rules.items()
+}
+PAIR = ("orders", 0)
+ADDRESS = object()
+NAMES = {ResourceType.TOPIC: "orders", ResourceType.GROUP: "g", ResourceType.CLUSTER: "*"}
+
+OF_ADMIN: dict[str, tuple[Any, ...]] = {
+    "add_partitions": ("AddPartitions", "orders", 2),
+    "alter_access": ("AlterAccess",),
+    "alter_topic": ("AlterTopic", "orders"),
+    "begin_maintenance": ("SetNodeCondition", 1),
+    "check_access": ("CheckAccess", ResourceType.CLUSTER),
+    "create_api_key": ("AlterAccess", "alice"),
+    "create_topic": ("CreateTopic", "orders-2"),
+    "create_user": ("AlterAccess", "bob", None),
+    "delete_group": ("DeleteGroup", "g"),
+    "delete_group_offsets": ("DeleteOffsets", "g", [PAIR]),
+    "delete_topic": ("DeleteTopic", "orders"),
+    "describe_access": ("DescribeAccess",),
+    "describe_cluster": ("DescribeCluster",),
+    "describe_damage": ("DescribeReplicas", ADDRESS),
+    "describe_group": ("DescribeGroup", "g"),
+    "describe_node": ("DescribeReplicas", ADDRESS),
+    "describe_replicas": ("DescribeReplicas", "orders"),
+    "describe_topic": ("DescribeTopic", "orders"),
+    "drain_node": ("SetNodeCondition", 1),
+    "force_recover": ("ForceRecoverPartition", ADDRESS, *PAIR),
+    "force_recover_cluster": ("ForceRecoverMetadata", ADDRESS),
+    "group_offsets": ("FetchOffsets", "g"),
+    "list_groups": ("ListGroups",),
+    "list_moves": ("ListMoves",),
+    "list_offsets": ("ListOffsets", [PAIR], "latest"),
+    "list_topics": ("ListTopics",),
+    "move_partitions": ("MovePartitions", [PartitionAssignment(*PAIR, (1,))]),
+    "raise_cluster_version": ("RaiseClusterVersion",),
+    "rebalance": ("Rebalance",),
+    "remove_node": ("RemoveNode", 1),
+    "reset_group_offsets": ("ResetOffsets", "g", {PAIR: 1}),
+    "return_to_service": ("SetNodeCondition", 1),
+    "set_controllers": ("SetControllers", [1]),
+    "set_node_condition": ("SetNodeCondition", 1, "active"),
+    "set_password": ("AlterAccess", "admin", None),
+    "set_replication_factor": ("SetReplicationFactor", "orders", 1),
+    "trim": ("TrimPartitions", {PAIR: 0}),
+    "who_am_i": ("WhoAmI",),
+}
+"""By method: the call whose rule it has, and its arguments."""
+OPTIONS: dict[str, dict[str, Any]] = {
+    "alter_access": {"put": [Quota("*", 10**9)]},
+    "alter_topic": {"config": {"retention.ms": -1}},
+    "begin_maintenance": {"force": True},
+    "create_topic": {"replication_factor": 1},
+    "force_recover": {"dry_run": True},
+    "force_recover_cluster": {"dry_run": True},
+}
+IMPOSSIBLE = {"drain_node", "remove_node", "force_recover", "force_recover_cluster"}
+"""With one healthy node: who is let through hears that from the handler."""
+
+
+async def consume(client: Client, **options: Any) -> None:
+    async with client.consumer(**options) as consumer:
+        if not options.keys() & {"topics", "pattern"}:
+            consumer.assign([PAIR])
+        assert (await consumer.getone()).value == b"first"
+        if options:
+            await consumer.commit()
+
+
+async def work(client: Client) -> None:
+    async def handle(_: object) -> None:
+        worker.stop()
+
+    async with client.consumer(group="g", topics=["orders"], auto_commit_ms=None) as consumer:
+        worker = Worker(consumer, handle)
+        await worker.run()
+
+
+async def read_splits(client: Client) -> None:
+    splits = await client.read("orders").splits()
+    assert [record.value async for record in client.read_splits(splits)] == [b"first"]
+
+
+OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
+    "send": ("Produce Login Handshake InitProducer", lambda c: c.producer().send("orders", b"")),
+    "partitions_for": ("GetMetadata", lambda c: c.consumer().partitions_for("orders")),
+    "assign": ("Fetch", consume),
+    "read_splits": ("Fetch", read_splits),
+    "commit": ("CommitOffsets", lambda c: consume(c, group="g")),
+    "member": ("Membership FindCoordinator", lambda c: consume(c, group="g", topics=["orders"])),
+    "pattern": ("Membership", lambda c: consume(c, group="g", pattern="orders.*")),
+    "worker": ("Membership", work),
+}
+"""The call whose rule it has, and others that it must make."""
+CALLS = {name: row[0].split() for name, row in (OF_ADMIN | OTHERS).items()}
+
+
+async def carry_out(name: str, client: Client, address: str) -> Any:
+    """No outcome waits for a timeout."""
+    async with asyncio.timeout(8), client:
+        if name in OTHERS:
+            return await OTHERS[name][1](client)
+        arguments = [address if each is ADDRESS else each for each in OF_ADMIN[name][1:]]
+        try:
+            return await getattr(client.admin(), name)(*arguments, **OPTIONS.get(name, {}))
+        except ClientError as error:
+            if name not in IMPOSSIBLE or type(error) is not ClientError:
+                raise
+
+
+@pytest.mark.parametrize("as_node", [False, True], ids=["user", "node"])
+@pytest.mark.parametrize("name", CALLS)
+@simulated
+async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
+    world: ClientWorld, name: str, as_node: bool
+) -> None:
+    rule, is_list = RULE[CALLS[name][0]], name in {"list_topics", "list_groups"}
+    rights = [*rule.needs, *filter(None, [rule.each])]
+    if "group" in name:
+        await world.admin.reset_group_offsets("g", {PAIR: 1}, create=True)
+    if as_node:
+        assert await carry_out(name, world.client(None, as_node=True), world.address) or not is_list
+        return
+    with pytest.raises(AuthenticationFailed, match="AUTHENTICATION_REQUIRED"):
+        await carry_out(name, world.client(None), world.address)
+    if is_list:
+        assert await carry_out(name, world.client(), world.address) == []
+    elif rights or rule.callers is Callers.NODES:
+        with pytest.raises(PermissionDenied):
+            await carry_out(name, world.client(), world.address)
+    for right in rights:
+        kind = right.resource_type
+        await world.grant(
+            Acl("User:alice", right.operation, kind, NAMES[kind], kind is ResourceType.TOPIC)
+        )
+    if rule.callers is not Callers.NODES:
+        found = await carry_out(name, world.client(), world.address)
+        assert not is_list or len(found) == 1
+    assert world.calls.keys() >= {*CALLS[name]}
+
+
+def test_the_table_has_every_method_and_every_call() -> None:
+    methods = {name for name, _ in inspect.getmembers(Admin, inspect.isfunction) if name[0] != "_"}
+    assert methods - {"close"} == OF_ADMIN.keys()
+    source = "".join(map(Path.read_text, Path(streamlog.client.__file__).parent.rglob("*.py")))
+    used = {name for name in RULE if re.search(rf'["}}/]{name}"', source)}
+    assert used == {call for calls in CALLS.values() for call in calls}

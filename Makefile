@@ -12,7 +12,7 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  test-engines wheels sanitize crash-states fuzz bench cluster clean
+  test-engines wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -120,11 +120,14 @@ sim: install  ## Simulate: SEEDS=300 START=0, or BUDGET_MIN=80, or one SEED=17 t
 	  $(if $(STRIKES),--strikes $(STRIKES)) $(if $(OPERATIONS),--operations $(OPERATIONS)) \
 	  $(if $(LOAD_MS),--load-ms $(LOAD_MS)) $(if $(PRODUCERS),--producers $(PRODUCERS)) \
 	  $(if $(CONSUMERS),--consumers $(CONSUMERS)) $(if $(GROUPS),--groups $(GROUPS)) \
-	  $(if $(MEMBERS),--members $(MEMBERS)),--start $(or $(START),0) \
+	  $(if $(MEMBERS),--members $(MEMBERS)),--start $(or $(START),0) $(if $(CLOSED),--closed) \
 	  $(if $(BUDGET_MIN),--minutes $(BUDGET_MIN),--seeds $(or $(SEEDS),300)))
 
 crash-states: install  ## What power cuts leave of a disk, thousands of states: STATES=8000 SEED=1.
 	$(BIN)/python -m jepsen_like.crash_states $(if $(STATES),--states $(STATES)) $(if $(SEED),--seed $(SEED))
+
+storm: install  ## Kills, revocations and certificate changes on three real nodes: MINUTES=10 SEED=1.
+	$(BIN)/python -m jepsen_like.storm $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED))
 
 fuzz: install  ## Feed the decoders mutated input: MINUTES=60, TARGET= for one of them, SEED=1.
 	$(BIN)/python -m jepsen_like.fuzz $(if $(MINUTES),--minutes $(MINUTES)) \

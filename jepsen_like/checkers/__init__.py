@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from jepsen_like.checkers.access import leaked_records, unauthorized_calls, wrongful_denials
 from jepsen_like.checkers.evidence import Evidence
 from jepsen_like.checkers.history import Operation, Violation
 from jepsen_like.checkers.ownership import late_ownership, overlapping_ownership, stale_commits
@@ -41,7 +42,7 @@ class Checker:
     count: Callable[[Evidence], int]
     """How much of that the history has; 0: nothing was checked."""
     of: str = "logs"
-    """What it is about: "logs", or "groups" that consume them."""
+    """What it is about: "logs", "groups" that consume them, or "access"."""
 
     @property
     def name(self) -> str:
@@ -81,6 +82,14 @@ def _settles(evidence: Evidence) -> int:
     return sum(len(share.settles) for share in evidence.shares)
 
 
+def _admitted(evidence: Evidence) -> int:
+    return sum(use.kind == "ok" for use in evidence.uses)
+
+
+def _refused(evidence: Evidence) -> int:
+    return sum(use.kind == "fail" for use in evidence.uses)
+
+
 CHECKERS: tuple[Checker, ...] = (
     Checker(lost_writes, "acknowledged sends", _acknowledged),
     Checker(unseen_writes, "acknowledged sends", _acknowledged),
@@ -101,6 +110,9 @@ CHECKERS: tuple[Checker, ...] = (
     Checker(lost_commits, "positions read", _positions, of="groups"),
     Checker(unhandled_positions, "positions read", _positions, of="groups"),
     Checker(late_ownership, "partitions of groups", _settles, of="groups"),
+    Checker(unauthorized_calls, "calls let in", _admitted, of="access"),
+    Checker(leaked_records, "deliveries", lambda evidence: len(evidence.deliveries), of="access"),
+    Checker(wrongful_denials, "calls refused", _refused, of="access"),
 )
 
 

@@ -98,6 +98,8 @@ class Evidence:
         self.drains = [o for o in history if o.what == "drain" and o.kind == "ok"]
         self.reads = sorted([*self.polls, *self.drains], key=lambda o: o.index)
         self.replicas = [o for o in history if o.what == "replica" and o.kind == "ok"]
+        self.uses = [o for o in history if o.what == "use" and o.kind in {"ok", "fail"}]
+        self.deliveries = [o for o in history if o.what == "deliver" and o.kind == "ok"]
         self._began = {o.op: o.index for o in history if o.kind == "invoke"}
         self._logs = self._final_logs()
         self.shares = shares_of(history)

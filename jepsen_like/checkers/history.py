@@ -37,7 +37,17 @@ Consumer groups; `group` is in each of these lines, and `member` in what a membe
 | `settle` | `number`: milliseconds that it may take | ok: the partition has an owner that knows it |
 
 A poll of a member has `group`, `member` and `grant` as well.
-Only sends need an invocation. Lines of a small history:
+
+Access control; a right is any word, such as `key-3:WRITE`:
+
+| what | invoke | end |
+|---|---|---|
+| `policy` | – | ok: an administrator is about to ask for policy `number` (1, 2, …); `value`: all rights that it grants, between spaces |
+| `confirm` | – | ok: policy `number` is in force on `node` |
+| `use` | `node` is called; `value`: the right that the call needs | ok: it was let in; fail: it was refused for who it is |
+| `deliver` | – | ok: `node` gave a reader the record at `offset`; `value`: the right that this needs |
+
+Only sends and uses need an invocation. Lines of a small history:
 
     {"process":"p1","kind":"invoke","what":"send","op":1,"partition":0,"value":"a","idempotent":true}
     {"process":"p1","kind":"ok","what":"send","op":1,"partition":0,"offset":1}
@@ -71,6 +81,10 @@ What = Literal[
     "forget",
     "committed",
     "settle",
+    "policy",
+    "confirm",
+    "use",
+    "deliver",
 ]
 
 

@@ -143,8 +143,8 @@ def _check_agreement(history: list[Operation]) -> None:
 def _check_end(ended: Operation, invoked: Operation | None) -> None:
     line = ended.index + 1
     if invoked is None:
-        if ended.what == "send":
-            raise HistoryUnreadable(line, f"send {ended.op} was never invoked")
+        if ended.what in {"send", "use"}:
+            raise HistoryUnreadable(line, f"{ended.what} {ended.op} was never invoked")
         return
     for name in ("process", "what", "partition", "group", "member"):
         before, now = getattr(invoked, name), getattr(ended, name)

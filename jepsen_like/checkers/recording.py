@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
 from jepsen_like.checkers.history import Operation, What
 
@@ -32,6 +33,7 @@ class Recording:
         value: str = "",
         idempotent: bool = False,
         expected: int = -1,
+        node: int = -1,
     ) -> Operation:
         """An operation begins."""
         self._ops += 1
@@ -47,6 +49,7 @@ class Recording:
                 value=value,
                 idempotent=idempotent,
                 expected=expected,
+                node=node,
             )
         )
 
@@ -56,11 +59,15 @@ class Recording:
         *,
         offset: int = -1,
         records: tuple[tuple[int, str], ...] = (),
-        node: int = -1,
         end: int = -1,
     ) -> None:
         """It succeeded."""
-        self._add(replace(invoked, kind="ok", offset=offset, records=records, node=node, end=end))
+        self._add(replace(invoked, kind="ok", offset=offset, records=records, end=end))
+
+    def happened(self, process: str, what: What, partition: int, **told: Any) -> None:
+        """One line: something that was not asked for."""
+        self._ops += 1
+        self._add(Operation(0, 0.0, process, "ok", what, self._ops, partition, **told))
 
     def fail(self, invoked: Operation, error: str, *, end: int = -1) -> None:
         """It certainly did not happen; `end`: of the log that a condition met."""

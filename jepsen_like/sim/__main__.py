@@ -30,6 +30,7 @@ def main() -> int:
         default=WITHIN_S,
         help=f"time to shrink a failing seed, 0: not at all (default {WITHIN_S:.0f})",
     )
+    parser.add_argument("--closed", action="store_true", help="only seeds of closed clusters")
     one = parser.add_argument_group("one seed, maybe with less of it")
     one.add_argument("--seed", type=int, help="run it twice and print its trace")
     one.add_argument("--shrink", type=int, metavar="SEED", help="shrink a failing seed")
@@ -72,11 +73,11 @@ def main() -> int:
         return 0 if run_twice(arguments.seed, narrowing, arguments.history) else 1
     if narrowing != Narrowing():
         parser.error("a seed is narrowed: give --seed")
-    start, processes = arguments.start, arguments.processes
+    start, processes, closed = arguments.start, arguments.processes, arguments.closed
     if arguments.minutes is not None:
-        green = run_for(start, arguments.minutes, processes, shrink_s=shrink_s)
+        green = run_for(start, arguments.minutes, processes, shrink_s=shrink_s, closed=closed)
     else:
-        green = run_many(start, arguments.seeds, processes, shrink_s=shrink_s)
+        green = run_many(start, arguments.seeds, processes, shrink_s=shrink_s, closed=closed)
     return 0 if green else 1
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 from jepsen_like.sim.checks.invariants import Invariants, WatchedProcess
@@ -390,12 +390,13 @@ def _witnessed(node: NodeLike) -> Counter[str]:
 
 
 RETENTION_CHECK_MS: Final = 500
+SESSION_LIFETIME_MS: Final = 2_000
 
 
 def node_config(options: SimOptions, number: int) -> NodeConfig:
     """The configuration of one node."""
     controllers = tuple((n, f"node{n}:{PORT}") for n in range(1, options.controllers + 1))
-    return NodeConfig(
+    config = NodeConfig(
         node_id=number,
         bind=f"node{number}:{PORT}",
         controllers=controllers,
@@ -414,3 +415,6 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
     )
+    if options.closed:
+        return replace(config, authentication="required", session_lifetime_ms=SESSION_LIFETIME_MS)
+    return config

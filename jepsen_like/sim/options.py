@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from typing import Final, TypeVar
 
+from jepsen_like.access.policy import CHANGES
 from jepsen_like.sim.ports.disk import DiskLatency
 from jepsen_like.sim.ports.fabric import NetworkConditions
 
@@ -39,6 +40,12 @@ GROUP_FAULTS: Final = (
     "add partitions",
 )
 """What happens to consumer groups, in simulations that have some; see `group_faults`."""
+
+CERTIFICATE_FAULTS: Final = ("expired certificate", "foreign certificate", "rotate CA")
+"""Of closed clusters; see `certificate_faults`."""
+
+CLOSED: Final = range(75, 100)
+"""Of each hundred seeds, those whose cluster is closed."""
 
 OPERATORS: Final = (
     "move partition",
@@ -81,6 +88,7 @@ FAULTS: Final = (
     "restart one",
     "rolling restart",
     "hand over",
+    *CERTIFICATE_FAULTS,
     *OPERATORS,
     *GROUP_FAULTS,
 )
@@ -89,8 +97,16 @@ FAULTS: Final = (
 STRUCK: Final = (*FAULTS, *EIO, "index rot")
 """Names of what a nemesis counts: a seed draws of the faults, and some of them have several effects."""
 
-WITNESSED: Final = ("message lost", "message overtaken", "batch repeated", "refused, disk full")
-"""What faults lead to, as the network and the nodes count it."""
+WITNESSED: Final = (
+    "message lost",
+    "message overtaken",
+    "batch repeated",
+    "refused, disk full",
+    "handshake failed",
+    "refused, no right",
+    *CHANGES,
+)
+"""What faults lead to, as the network and the nodes count it, and changes of access."""
 
 COUNTED: Final = (*STRUCK, *WITNESSED)
 """Names of what a run counts."""
@@ -165,6 +181,8 @@ class SimOptions:
     """A failing disk is aimed at what seldom happens: see `failing_disk`."""
     appenders: int = 0
     """Clients that contend for the end of a partition of their own; see `contention`."""
+    closed: bool = False
+    """Clients log in, and rights and certificates change; see `users`."""
     without: tuple[str, ...] = ()
     """Of `faults`, those that are switched off: their strikes do nothing."""
     strikes_max: int | None = None
@@ -215,13 +233,17 @@ def draw_options(seed: int) -> SimOptions:
     heartbeat_ms = draw.one("heartbeat", [30, 50, 100])
     load_ms = draw.one("load", [8_000.0, 12_000.0])
     records = draw.one("records", [200, 300, 400])
+    closed = seed % 100 in CLOSED
+    faults = _draw_faults(draw, nodes)
+    if closed and faults:
+        faults += (draw.one("certificate fault", CERTIFICATE_FAULTS),)
     return SimOptions(
         seed=seed,
         nodes=nodes,
         controllers=min(nodes, draw.one("controllers", [3, 5])),
         partitions=draw.one("partitions", [1, 2, 3]),
         replication_factor=min(nodes, 3),
-        faults=(*_draw_faults(draw, nodes), *(_draw_group_faults(draw) if groups else ())),
+        faults=(*faults, *(_draw_group_faults(draw) if groups else ())),
         fault_pause_ms=(0.0, draw.one("fault pause", [100.0, 400.0, 800.0])),
         fault_length_ms=(20.0, draw.one("fault length", [150.0, 600.0, 1_200.0])),
         load_ms=load_ms,
@@ -254,13 +276,14 @@ def draw_options(seed: int) -> SimOptions:
         rebalance_ms=draw.one("rebalance", [1_000, 2_000]),
         aimed_disk_errors=draw.one("aimed disk errors", [True, *7 * [False]]),
         appenders=draw.one("appenders", [0, 0, 0, 0, 0, 2, 3]),
+        closed=closed,
     )
 
 
 def _draw_faults(draw: _Draw, nodes: int) -> tuple[str, ...]:
     if draw.source("no faults").random() < 0.05:
         return ()
-    others = [fault for fault in FAULTS if fault not in GROUP_FAULTS]
+    others = [fault for fault in FAULTS if fault not in (*GROUP_FAULTS, *CERTIFICATE_FAULTS)]
     possible = [fault for fault in others if nodes >= _NODES_NEEDED.get(fault, 1)]
     count = min(draw.one("kinds of faults", [1, 2, 4, 8, len(possible)]), len(possible))
     ranks = {fault: draw.source(f"fault {fault}").random() for fault in possible}

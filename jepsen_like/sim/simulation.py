@@ -2,6 +2,7 @@
 
 | phase | ends when |
 |---|---|
+| close | in a closed cluster: every node knows the users of all clients |
 | found | the topic is created |
 | load | its time is over; meanwhile the nemesis strikes |
 | heal | the metadata decided something, and every partition took a record; within 10 s |
@@ -27,12 +28,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
+from jepsen_like.access.load import AccessLoad
 from jepsen_like.checkers import check
 from jepsen_like.checkers.history import Operation, to_json_lines
 from jepsen_like.sim.checks.coordinator_replay import CoordinatorReplay
 from jepsen_like.sim.checks.group_rest import behind, unsettled
 from jepsen_like.sim.checks.invariants import InvariantBroken, Invariants
 from jepsen_like.sim.checks.replicas import record_replicas, settled
+from jepsen_like.sim.clients.access_clients import AccessClients
 from jepsen_like.sim.clients.contention import Contention, Judgement
 from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_operator import GroupOperator
@@ -82,6 +85,7 @@ class Outcome:
     violations: list[str] = field(default_factory=list)
     trace: list[str] = field(default_factory=list)
     history: list[Operation] = field(default_factory=list)
+    access_history: list[Operation] = field(default_factory=list)
     traced: str = ""
     """Digest of the trace."""
     network: str = ""
@@ -100,7 +104,7 @@ class Outcome:
     def digest(self) -> str:
         """Of trace, history, events and time: equal for two runs of a seed."""
         digest = hashlib.sha256(self.traced.encode())
-        digest.update(to_json_lines(self.history).encode())
+        digest.update(to_json_lines([*self.history, *self.access_history]).encode())
         digest.update(f"{self.events} {self.virtual_s!r} {self.network}".encode())
         return digest.hexdigest()
 
@@ -149,6 +153,7 @@ class Simulation:
             self.recorder,
         )
         self.operator = GroupOperator(self.groups)
+        self.access = AccessClients(self.cluster, self.workload) if options.closed else None
         self.nemesis = Nemesis(
             self.scheduler,
             self.fabric,
@@ -168,6 +173,9 @@ class Simulation:
         for node in self.cluster.nodes.values():
             delay = START_STAGGER_S * rng.random()
             scheduler.call_later(delay, lambda node=node: self._start(node))  # type: ignore[misc]
+        if self.access is not None:
+            self._complete("close", self.access.prepare(), ADMIN_PATIENCE_MS / 1000)
+            self.access.start()
         self._complete("found", self.workload.create_topic(), 2 * ADMIN_PATIENCE_MS / 1000)
         producers = self.workload.start_producers()
         consumers = self.workload.start_consumers()
@@ -186,6 +194,8 @@ class Simulation:
         self._complete("heal", self.workload.probe(), HEALED_WITHIN_S)
         self._have_operator("nodes are not in service", self.nemesis.membership.into_service)
         self._own(healed_s, settling)
+        if self.access is not None:
+            self._complete("finish", self.access.finish(), FINISH_WITHIN_S)
         for task in producers:
             self._complete("finish", task, FINISH_WITHIN_S)
         for task in self.contention.tasks:
@@ -407,6 +417,8 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         if who not in rotten or event not in EXPLAINED_BY_ROT
     )
     _conclude(outcome, simulation)
+    if simulation.access is not None:
+        _conclude_access(outcome, simulation.access.load)
     outcome.counts["replicas lost"] = sum(event in DISTRUSTED for _, event, _ in log.errors)
 
 
@@ -439,6 +451,7 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
         **simulation.cluster.witnessed(),
         "message lost": counters.messages_lost,
         "message overtaken": counters.messages_overtaken,
+        "handshake failed": counters.handshakes_failed,
     }
     outcome.strikes_tried = simulation.nemesis.number
     outcome.load_ms = 1000 * max(0.0, simulation.scheduler.now - simulation.load_began)
@@ -468,6 +481,19 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
     }
     outcome.traced = simulation.trace.digest()
     outcome.network = repr(counters)
+
+
+def _conclude_access(outcome: Outcome, load: AccessLoad) -> None:
+    outcome.access_history = history = load.recording.history
+    outcome.violations.extend(load.defects)
+    if not outcome.violations:
+        outcome.violations.extend(str(violation) for violation in check(history))
+    outcome.strikes.update(load.changes)
+    outcome.strikes["refused, no right"] = sum(
+        o.what == "use" and o.kind == "fail" for o in history
+    )
+    outcome.counts["guests let in"] = sum(o.what == "use" and o.kind == "ok" for o in history)
+    outcome.counts["delivered to guests"] = sum(o.what == "deliver" for o in history)
 
 
 @contextmanager

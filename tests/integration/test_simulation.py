@@ -62,7 +62,7 @@ def test_no_seed_breaks_a_promise(
         assert not never_struck(total), f"some never took effect: {struck_shown(total)}"
 
 
-@pytest.mark.parametrize("seed", [1, 17])
+@pytest.mark.parametrize("seed", [1, 17, 75])
 def test_a_seed_replays_bit_for_bit(seed: int) -> None:
     """Trace, history, number of events and final time are the same in this process and in
     another one whose strings hash differently."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 import random
 from functools import partial
 
+from jepsen_like.access.policy import Credential
 from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.network import SimChannel, SimNetwork
+from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.transport import ClientStream, Environment
 from streamlog.gateway.connector import RemoteChannel
 
@@ -55,3 +57,8 @@ def client_environment(
 ) -> Environment:
     """All of the world that a simulated client sees; `tap` watches its part in groups."""
     return Environment(SimConnector(network, tap), clock, rng)
+
+
+def logged_in(environment: Environment, credential: Credential) -> Environment:
+    """With the client library's login over its connector."""
+    return environment_of("", credential.security, environment)

@@ -15,10 +15,12 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
+from jepsen_like.access.load import is_defect
 from jepsen_like.linearizability.operations import appends, to_json_lines
 from jepsen_like.linearizability.search import GoMissing, SearchFailed, ready, search
-from jepsen_like.sim.clients.client_adapter import client_environment
+from jepsen_like.sim.clients.client_adapter import client_environment, logged_in
 from jepsen_like.sim.clients.recorder import Recorder
+from jepsen_like.sim.clients.users import credential_of
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.fabric import Fabric
@@ -111,7 +113,8 @@ class Contention:
         self.loops.append(loop)
         network = SimNetwork(self._fabric, name, loop)
         rng = self._scheduler.random(name)
-        return loop, client_environment(network, SimClock(loop), rng)
+        environment = client_environment(network, SimClock(loop), rng)
+        return loop, logged_in(environment, credential_of(self._options, "appender"))
 
     async def _create(self, environment: Environment) -> None:
         async with Admin(self._bootstrap, environment=environment) as admin:
@@ -205,5 +208,5 @@ class Contention:
 
     def _look_at(self, error: ClientError) -> None:
         """Keep what no fault explains."""
-        if error.reason == Reason.INTERNAL_ERROR.name:
+        if is_defect(error):
             self.defects.append(f"an appender was told: {error}")

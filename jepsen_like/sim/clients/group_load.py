@@ -14,13 +14,14 @@ import random
 from dataclasses import dataclass, field
 from typing import Final
 
-from jepsen_like.sim.clients.client_adapter import client_environment
+from jepsen_like.sim.clients.client_adapter import client_environment, logged_in
 from jepsen_like.sim.clients.coordinator_calls import CoordinatorCalls
 from jepsen_like.sim.clients.group_member import PATTERN, TOPIC, GroupMember, Temper
 from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.clients.library_member import LibraryMember
 from jepsen_like.sim.clients.raw_member import RawMember
 from jepsen_like.sim.clients.recorder import Recorder
+from jepsen_like.sim.clients.users import credential_of
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.fabric import Fabric
@@ -156,7 +157,7 @@ class GroupLoad:
             self._come_back(number, temper)
             return
         self._lives += 1
-        process = self.process(f"{group}m{number}.{self._lives}", reads=temper.library)
+        process = self.process(f"{group}m{number}.{self._lives}", "member", reads=temper.library)
         member = self._member(process, temper)
         task = process.loop.create_task(member.run())
         joined = MemberProcess(process, number, temper, member, task)
@@ -219,7 +220,7 @@ class GroupLoad:
 
     # Processes.
 
-    def process(self, name: str, *, reads: bool = False) -> ClientProcess:
+    def process(self, name: str, user: str, *, reads: bool = False) -> ClientProcess:
         """A new one; `reads`: what it is granted."""
         loop = self.scheduler.new_loop(name)
         self.loops.append(loop)
@@ -227,6 +228,7 @@ class GroupLoad:
         clock = SimClock(loop)
         tap = GroupTap(name, self.recorder, clock, reads=reads)
         environment = client_environment(network, clock, self.scheduler.random(name), tap)
+        environment = logged_in(environment, credential_of(self.options, user))
         return ClientProcess(name, loop, network, environment, tap)
 
     def calls(self, process: ClientProcess) -> CoordinatorCalls:

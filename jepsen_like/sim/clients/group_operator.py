@@ -11,12 +11,12 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Final
 
+from jepsen_like.access.load import is_defect
 from jepsen_like.checkers.history import Operation
 from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_member import TOPIC
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.admin import Admin
-from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
 ASIDE: Final = "aside"
@@ -37,7 +37,7 @@ class GroupOperator:
         """Answers that only a defect of a node explains."""
         self._load = load
         self._recorder, self._trace = load.recorder, load.trace
-        self._process = load.process("operator")
+        self._process = load.process("operator", "operator")
         self._calls = load.calls(self._process)
         self._partition_count = load.options.partitions
         self._tasks: list[asyncio.Task[None]] = []
@@ -242,5 +242,5 @@ class GroupOperator:
                 self._recorder.fail(operation, str(error))
 
     def _look_at(self, error: ClientError) -> None:
-        if error.reason == Reason.INTERNAL_ERROR.name:
+        if is_defect(error):
             self.defects.append(f"the operator was told: {error}")

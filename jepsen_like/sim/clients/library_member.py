@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from jepsen_like.access.load import is_defect
 from jepsen_like.sim.clients.group_member import PATTERN, TOPIC, Temper
 from jepsen_like.sim.clients.group_tap import GroupTap, Part
 from jepsen_like.sim.clients.recorder import name_of
@@ -25,7 +26,6 @@ from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientDefect, ClientError
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.transport import Environment
-from streamlog.model.errors import Reason
 
 POLL_MS: Final = 200
 WORK_S: Final = 0.02
@@ -220,7 +220,7 @@ class LibraryMember:
             )
 
     def _look_at(self, error: ClientError) -> None:
-        if isinstance(error, ClientDefect) or error.reason == Reason.INTERNAL_ERROR.name:
+        if isinstance(error, ClientDefect) or is_defect(error):
             self.defects.append(f"{self._tap.process} was told: {error!r}")
 
     def _now_ms(self) -> float:

@@ -17,6 +17,7 @@ from typing import Final
 
 from google.protobuf.message import Message
 
+from jepsen_like.access.load import is_defect
 from jepsen_like.sim.clients.coordinator_calls import CoordinatorCalls
 from jepsen_like.sim.clients.group_member import PATTERN, TOPIC, Temper
 from jepsen_like.sim.clients.group_tap import MEMBERSHIP, GroupTap
@@ -105,7 +106,7 @@ class RawMember:
             self._begin_anew()
         elif error.reason == Reason.INSTANCE_ID_IN_USE.name and self.going:
             self.staying = False
-        elif error.reason == Reason.INTERNAL_ERROR.name:
+        elif is_defect(error):
             self.defects.append(f"{self._tap.process} was told: {error}")
 
     def _begin_anew(self) -> None:

@@ -12,9 +12,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from jepsen_like.access.load import is_defect
 from jepsen_like.checkers.history import Operation
-from jepsen_like.sim.clients.client_adapter import client_environment
+from jepsen_like.sim.clients.client_adapter import client_environment, logged_in
 from jepsen_like.sim.clients.recorder import Recorder, make_value, name_of
+from jepsen_like.sim.clients.users import credential_of
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.fabric import Fabric
@@ -66,17 +68,20 @@ class Workload:
     working: bool = True
     """False: consumers end."""
 
-    def client(self, name: str) -> Client:
-        """A new client process."""
+    def client(self, name: str, user: str = "") -> Client:
+        """A new client process; in a closed cluster it logs in as `user`."""
         loop = self.scheduler.new_loop(name)
         self.loops.append(loop)
         network = SimNetwork(self.fabric, name, loop)
         rng = self.scheduler.random(name)
-        return Client(name, loop, client_environment(network, SimClock(loop), rng))
+        environment = client_environment(network, SimClock(loop), rng)
+        if user:
+            environment = logged_in(environment, credential_of(self.options, user))
+        return Client(name, loop, environment)
 
     def create_topic(self) -> asyncio.Task[None]:
         """Make the topic, as soon as the cluster can."""
-        client = self.client("admin")
+        client = self.client("admin", "creator")
         return client.loop.create_task(self._create_topic(client))
 
     def start_producers(self) -> list[asyncio.Task[None]]:
@@ -86,7 +91,7 @@ class Workload:
         for number in range(self.options.producers):
             idempotent = number == 0 or rng.random() < 0.6
             name = f"{'sure' if idempotent else 'plain'}{number}"
-            client = self.client(name)
+            client = self.client(name, "writer")
             work = self._produce(client, idempotent=idempotent)
             tasks.append(client.loop.create_task(work))
         return tasks
@@ -95,19 +100,19 @@ class Workload:
         """They end when `working` is False."""
         tasks = []
         for number in range(self.options.consumers):
-            client = self.client(f"consumer{number}")
+            client = self.client(f"consumer{number}", "reader")
             tasks.append(client.loop.create_task(self._consume(client)))
         return tasks
 
     def probe(self) -> asyncio.Task[None]:
         """Have the metadata decide something and a record taken by every partition, until each was
         acknowledged."""
-        client = self.client("probe")
+        client = self.client("probe", "prober")
         return client.loop.create_task(self._probe(client))
 
     def drain(self) -> asyncio.Task[None]:
         """Read every partition from its start to its end."""
-        client = self.client("drain")
+        client = self.client("drain", "reader")
         return client.loop.create_task(self._drain(client))
 
     def _bootstrap(self) -> str:
@@ -325,5 +330,5 @@ class Workload:
 
     def _look_at(self, who: str, error: ClientError) -> None:
         """Keep what no fault explains."""
-        if error.reason == Reason.INTERNAL_ERROR.name:
+        if is_defect(error):
             self.defects.append(f"{who} was told: {error}")

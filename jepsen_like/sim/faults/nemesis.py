@@ -4,6 +4,7 @@
 |---|---|
 | of processes | `process_faults` |
 | of the network | `network_faults` |
+| of certificates | `certificate_faults` |
 | of disks and clocks, told by errors and delays | `machine_faults`, `failing_disk` |
 | of what is stored, told by nobody | `rot`, `old_copies` |
 | of operators | `membership_faults` |
@@ -27,6 +28,7 @@ from collections.abc import Callable, Mapping
 
 from jepsen_like.sim.checks.invariants import Invariants
 from jepsen_like.sim.cluster import SimCluster
+from jepsen_like.sim.faults.certificate_faults import CertificateFaults
 from jepsen_like.sim.faults.failing_disk import FailingDisks
 from jepsen_like.sim.faults.fault import Fired, Heal, Strike
 from jepsen_like.sim.faults.machine_faults import MachineFaults
@@ -74,6 +76,7 @@ class Nemesis:
         self._faults: dict[str, Strike] = {
             **self._processes.faults(),
             **NetworkFaults(fabric, hosts, options, trace).faults(),
+            **CertificateFaults(fabric, hosts, trace).faults(),
             **MachineFaults(scheduler, cluster, trace, self._fired).faults(),
             **self.failing.faults(),
             **self.rot.faults(),

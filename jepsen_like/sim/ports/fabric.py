@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol
 
 from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.scheduler import Scheduler
+from jepsen_like.sim.ports.tls import Certificates
 from replication.ports import Principal, Service, StreamHandler, UnaryHandler
 
 RETRANSMISSION_MS: Final = (0.0, 1_000.0)
@@ -55,6 +56,7 @@ class NetworkCounters:
     calls: int = 0
     connections: int = 0
     connects_failed: int = 0
+    handshakes_failed: int = 0
     connections_broken: int = 0
     messages_lost: int = 0
     """That were under way when their connection broke, or were not read yet and went with it."""
@@ -189,6 +191,8 @@ class Fabric:
         self.listeners: dict[tuple[str, int], Listening] = {}
         self.processes: dict[str, Process] = {}
         """The process that runs on a host; None is down."""
+        self.certificates: dict[str, Certificates] = {}
+        """By the hosts of nodes."""
         self.connections: dict[int, Connected] = {}
         self.on_handler_error: Callable[[str, str, BaseException], None] | None = None
         """Told of exceptions that a handler should not have let out: host, method, exception."""

@@ -15,6 +15,7 @@ from typing import Final
 from jepsen_like.sim.ports.calls import GIVEN_UP, Connection, SimCall
 from jepsen_like.sim.ports.fabric import Fabric, Listening
 from jepsen_like.sim.ports.loop import SimLoop
+from jepsen_like.sim.ports.tls import handshake_failure
 from jepsen_like.sim.ports.volume import os_error
 from replication.ports import (
     ANONYMOUS,
@@ -232,6 +233,10 @@ class SimChannel:
     def _reached(self, listener: Listening | None) -> None:
         if listener is None or not listener.accepting:
             self._failed(f"connection refused by {self._host}:{self._port}")
+            return
+        if failure := handshake_failure(self._fabric.certificates, self._network.host, self._host):
+            self._fabric.counters.handshakes_failed += 1
+            self._failed(failure)
             return
         self._backoff_ms = 0.0
         self._connection = Connection(self._fabric, self._network, listener.network, listener)

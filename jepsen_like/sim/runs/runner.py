@@ -157,25 +157,39 @@ class Totals:
         return "\n".join(lines)
 
 
-def run_many(start: int, count: int, processes: int, *, shrink_s: float) -> bool:
+def run_many(
+    start: int, count: int, processes: int, *, shrink_s: float, closed: bool = False
+) -> bool:
     """Run seeds, print each failure as it comes, the first ones when they are shrunk, each within
     `shrink_s` seconds, and a summary; True when all are green."""
-    totals = _run_all(range(start, start + count), processes, math.inf, shrink_s)
+    seeds = itertools.islice(_seeds(start, closed=closed), count)
+    totals = _run_all(seeds, processes, math.inf, shrink_s)
     print(totals)
     print(_result_line(start, totals))
     return totals.green and totals.seeds == count
 
 
-def run_for(start: int, minutes: float, processes: int, *, shrink_s: float) -> bool:
+def run_for(
+    start: int, minutes: float, processes: int, *, shrink_s: float, closed: bool = False
+) -> bool:
     """Run seeds from `start` on for so long, and add a line to the results; as `run_many`."""
-    totals = _run_all(itertools.count(start), processes, 60 * minutes, shrink_s)
+    totals = _run_all(_seeds(start, closed=closed), processes, 60 * minutes, shrink_s)
     print(totals)
-    line = _result_line(start, totals)
+    line = _result_line(start, totals) + (" | closed seeds only" if closed else "")
     print(line)
-    RESULTS.parent.mkdir(exist_ok=True)
-    with RESULTS.open("a", encoding="utf-8") as file:
-        file.write(f"{time.strftime('%Y-%m-%d', time.gmtime())} {_commit()} {line}\n")
+    record(RESULTS, line)
     return totals.green
+
+
+def record(results: Path, line: str) -> None:
+    """Add the line of a long run, after date and commit."""
+    results.parent.mkdir(exist_ok=True)
+    with results.open("a", encoding="utf-8") as file:
+        file.write(f"{time.strftime('%Y-%m-%d', time.gmtime())} {_commit()} {line}\n")
+
+
+def _seeds(start: int, *, closed: bool) -> Iterator[int]:
+    return (seed for seed in itertools.count(start) if not closed or draw_options(seed).closed)
 
 
 def _run_all(seeds: Iterable[int], processes: int, within_s: float, shrink_s: float) -> Totals:
@@ -277,6 +291,8 @@ def run_twice(seed: int, narrowing: Narrowing, history_file: str) -> bool:
     if history_file:
         with open(history_file, "w", encoding="utf-8") as file:  # noqa: PTH123
             file.write(to_json_lines(outcome.history))
+        if options.closed:
+            Path(f"{history_file}.access").write_text(to_json_lines(outcome.access_history))
     again = digest_elsewhere(seed, narrowing, hash_seed=seed % 1_000 + 1)
     print_result(outcome)
     if again != outcome.digest:

@@ -11,6 +11,7 @@ import pytest
 from jepsen_like.sim.ports.fabric import Fabric, NetworkConditions
 from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import Scheduler
+from jepsen_like.sim.ports.tls import FOREIGN_CA, Certificates
 from replication.ports import Call, CallFailed, Network, ServerStream, Service, StatusCode
 
 T = TypeVar("T")
@@ -354,3 +355,28 @@ def test_who_calls(world: World) -> None:
     node = SimNetwork(world.fabric, "node", world.client_loop, 7).connect("server:2")
     for service in services:
         assert world.at_client(node.unary(f"/{service.name}/Who", b"", 1000)) == b"Node:7 "
+
+
+@pytest.mark.parametrize(
+    "held",
+    [
+        {"server": Certificates(expired=True)},
+        {"server": Certificates(FOREIGN_CA)},
+        {"server": Certificates(), "client": Certificates(expired=True)},
+        {"server": Certificates(), "client": Certificates(1, (0, 1))},
+    ],
+)
+def test_a_bad_certificate_stops_new_connections(
+    world: World, held: dict[str, Certificates]
+) -> None:
+    """Open ones stay; two CAs that both sides trust are as good as one."""
+    old, new = world.client.connect("server:1"), world.client.connect("server:1")
+    world.fabric.certificates = {
+        "server": Certificates(0, (0, 1)),
+        "client": Certificates(1, (0, 1)),
+    }
+    assert world.at_client(old.unary("/t.Service/Echo", b"", 1000))
+    world.fabric.certificates = held
+    assert world.at_client(old.unary("/t.Service/Echo", b"", 1000))
+    with pytest.raises(CallFailed, match=r"expired|does not trust"):
+        world.at_client(new.unary("/t.Service/Echo", b"", 1000))

@@ -1,0 +1,39 @@
+"""Whom the clients of a closed simulation log in as: each job has the least rights that it needs."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from typing import Final
+
+from jepsen_like.access.policy import ANONYMOUS, Credential, with_key, with_password
+from jepsen_like.sim.options import SimOptions
+from streamlog.model.access.entries import AccessEntry, Acl, Operation, ResourceType
+
+RIGHTS: Final = {
+    "creator": ("CREATE TOPIC events",),
+    "writer": ("WRITE TOPIC events",),
+    "reader": ("READ TOPIC events",),
+    "prober": ("WRITE TOPIC events", "ALTER_CONFIGS TOPIC events"),
+    "appender": ("CREATE TOPIC contended", "WRITE TOPIC contended", "READ TOPIC contended"),
+    "member": ("READ TOPIC ev*", "READ GROUP group*"),
+    "operator": ("READ TOPIC events", "ALTER TOPIC events", "ALL GROUP group*", "ALL GROUP aside"),
+}
+
+
+def entries() -> Iterator[AccessEntry]:
+    """The users, each with a password, an API key and its ACLs."""
+    for user, rights in RIGHTS.items():
+        yield with_password(user)[0]
+        yield with_key(user)[0]
+        for operation, kind, name in map(str.split, rights):
+            resource = ResourceType[kind], name.rstrip("*"), name.endswith("*")
+            yield Acl(f"User:{user}", Operation[operation], *resource)
+
+
+def credential_of(options: SimOptions, user: str) -> Credential:
+    """Its password or its key, by the seed."""
+    if not options.closed:
+        return ANONYMOUS
+    by_key = random.Random(f"{options.seed}/login {user}").random() < 0.4
+    return with_key(user)[1] if by_key else with_password(user)[1]

@@ -1,0 +1,1 @@
+"""Faults and certificate changes on a closed cluster of real nodes, under the load of `access`."""

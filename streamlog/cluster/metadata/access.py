@@ -30,8 +30,8 @@ from streamlog.model.access.policy import Policy
 from streamlog.model.cluster_version import ACCESS
 from streamlog.model.errors import Reason, StreamlogError
 
-ENTRIES_MAX: Final = 50_000
-"""Of a cluster: each change makes every node index them anew."""
+ENTRIES_MAX: Final = 20_000
+"""Of a cluster: each change makes every node index them anew, some 30 ms for so many."""
 SHOWN_CHARACTERS_MAX: Final = 600
 
 

@@ -60,6 +60,7 @@ def test_an_address_has_few_logins_at_a_time(world):
     streams = [begin(world, "admin")[1] for _ in range(LOGINS_PER_ADDRESS_MAX)]
     assert begin(world, "admin")[2] == "OVERLOADED"
     streams.pop().cancel()
+    world.run(FAILURE_PAUSE_MS / 2_000)
     assert begin(world, "admin")[2] == "OVERLOADED"  # To hang up saves no time.
     own = world.channels[1]
     world.channels[1] = SimNetwork(world.fabric, "other", world.loop).connect(world.node(1).address)

@@ -82,18 +82,24 @@ def test_a_change_is_in_force_on_every_node_when_it_is_answered(make_world):
 
 
 def test_a_node_that_was_down_never_honours_what_was_revoked(make_world):
-    """It is named meanwhile."""
-    world = make_world(nodes=3, replication_message_bytes=4_096)
+    """It is named meanwhile. Its snapshot holds all of its log, so it could start by itself."""
+    world = make_world(nodes=3)
     token = world.user("alice")
+    cluster = world.parts(3).cluster
+    cluster.runtime._applied.save_snapshot_soon(cluster.view.metadata_offset)
+    world.run(10)
     world.cluster.kill(world.node(3), power_cut=False)
     world.run(3)
-    for round_ in range(5):
-        world.alter(*(acl("Role:r", f"READ topic {'t' * 200}-{round_}-{n}") for n in range(200)))
     assert world.alter(remove=[User("alice")]).unconfirmed_node_ids == [3]
+    for number in (1, 2):
+        world.cluster.kill(world.node(number), power_cut=False)
     world.cluster.start(world.node(3))
-    while (outcome := world.outcome("WhoAmI", token, 3)) != "AUTHENTICATION_FAILED":
-        assert outcome in {"UNAVAILABLE", "METADATA_UNAVAILABLE"}
-        del world.channels[3]
+    world.run(10)
+    assert "alice" in world.parts(3).cluster.view.policy.users
+    assert world.outcome("WhoAmI", token, 3) == "METADATA_UNAVAILABLE"
+    world.cluster.start(world.node(1))
+    world.wait(lambda: world.node(3).is_serving)
+    assert world.outcome("WhoAmI", token, 3) == "AUTHENTICATION_FAILED"
 
 
 @pytest.mark.parametrize("snapshot_records", [10, 10_000])

@@ -1,8 +1,11 @@
-"""SCRAM against the example of RFC 7677, and against a false node."""
+"""SCRAM against the example of RFC 7677, against Kafka's client, and against a false node."""
 
+import socket
+import struct
 from base64 import b64decode, b64encode
 
 import pytest
+from confluent_kafka import Producer
 
 from streamlog.model.access import scram
 
@@ -46,3 +49,48 @@ def test_a_false_node_gets_no_weak_proof_and_costs_no_time(old, new):
 def test_what_the_node_does_not_do_is_refused(header):
     with pytest.raises(scram.ScramFailed):
         scram.ScramServer(header + CLIENT_FIRST[3:])
+
+
+@pytest.mark.parametrize("mechanism", scram.MECHANISMS)
+def test_the_stored_credential_serves_librdkafka(mechanism):
+    """Around it stands only as much of Kafka's protocol as leads to a login."""
+    metadata, handshake, versions, authenticate = 3, 17, 18, 36
+    credential = scram.derive(mechanism, "pässword ²", SALT)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(60)
+        kafka = Producer(
+            {
+                "bootstrap.servers": f"127.0.0.1:{listener.getsockname()[1]}",
+                "security.protocol": "SASL_PLAINTEXT",
+                "sasl.mechanism": mechanism,
+                "sasl.username": "alice",
+                "sasl.password": "pässword ²",
+                "enable.sparse.connections": False,
+                "log_level": 0,
+            }
+        )
+        with listener.accept()[0] as connection, connection.makefile("rb") as requests:
+            connection.settimeout(60)
+
+            def take(api):
+                data = requests.read(int.from_bytes(requests.read(4)))
+                assert int.from_bytes(data[:2]) == api
+                return data[4:8], data[14 + int.from_bytes(data[8:10]) :]
+
+            def answer(number, body):
+                connection.sendall(struct.pack(">i4sh", 6 + len(body), number, 0) + body)
+
+            def step(number, message):
+                answer(number, struct.pack(">hi", -1, len(message)) + message)
+
+            apis = ((metadata, 1), (handshake, 1), (versions, 3), (authenticate, 0))
+            offered = b"".join(struct.pack(">hhhx", api, 0, newest) for api, newest in apis)
+            answer(take(versions)[0], b"\5" + offered + bytes(5))
+            answer(take(handshake)[0], struct.pack(">ih13s", 1, 13, mechanism.encode()))
+            number, message = take(authenticate)
+            server = scram.ScramServer(message)
+            step(number, server.first(credential, bytes(24)))
+            number, message = take(authenticate)
+            step(number, server.final(message))
+            take(metadata)  # It has verified the node's proof, too.
+        del kafka

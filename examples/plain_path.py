@@ -2,14 +2,17 @@
 
 This is what a program in any other language does: no routing, batching, compression or checksum
 of its own, and any node will do. `grpc_tools.protoc --grpc_python_out` generates the methods that
-are written out here.
+are written out here. For a closed cluster set STREAMLOG_CA_FILE and STREAMLOG_TOKEN_FILE.
 
 Usage: python -m examples.plain_path [--bootstrap HOST:PORT]
 """
 
 from __future__ import annotations
 
+import os
+import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import grpc
 
@@ -26,6 +29,19 @@ from streamlog.v1.record_service_pb2 import (
 SERVICE = "/streamlog.v1.RecordService/"
 TOPIC = "example-plain-path"
 TIMEOUT_S = 30
+
+
+def connect(address: str) -> grpc.Channel:
+    """In clear text, or by TLS with an API key in every call."""
+    ca_file, token_file = map(os.environ.get, ("STREAMLOG_CA_FILE", "STREAMLOG_TOKEN_FILE"))
+    if not ca_file:
+        return grpc.insecure_channel(address)
+    if not token_file:
+        sys.exit("error: generated stubs log in by an API key; set STREAMLOG_TOKEN_FILE")
+    tls = grpc.ssl_channel_credentials(Path(ca_file).read_bytes())
+    # This starts a thread for each call; a program that makes many passes `metadata=` instead.
+    key = grpc.access_token_call_credentials(Path(token_file).read_text().strip())
+    return grpc.secure_channel(address, grpc.composite_channel_credentials(tls, key))
 
 
 def publish(channel: grpc.Channel) -> None:
@@ -62,7 +78,7 @@ def main() -> None:
     """Write, then read."""
     addresses = bootstrap(__doc__)
     make_topic(addresses, TOPIC, partitions=2)
-    with grpc.insecure_channel(addresses.partition(",")[0]) as channel:
+    with connect(addresses.partition(",")[0]) as channel:
         publish(channel)
         subscribe(channel)
 

@@ -32,7 +32,7 @@ from examples.flights.verify import (
     check_replay,
     check_replicas,
 )
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.cli.node.local_cluster import LocalCluster, forget_client_variables
 from streamlog.client import Admin, ClientError, Consumer, NotReady, Producer, TopicPartition
 
 TOPIC = "flights"
@@ -235,6 +235,7 @@ async def demonstrate(rows: int | None, directory: Path, console: Console) -> di
         flights = flights[:rows]
         progress.update(loading, completed=1)
         starting = progress.add_task("start three nodes", total=1)
+        forget_client_variables()
         cluster = LocalCluster(directory, nodes=REPLICAS)
         try:
             await cluster.start()

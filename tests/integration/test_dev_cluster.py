@@ -11,13 +11,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
+from streamlog.cli import profiles
+from streamlog.cli.node.local_cluster import _is_free
+from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 
 TIMEOUT_S = 120
 
 
 @contextmanager
-def dev(directory: Path, port: int, nodes: int | None) -> Iterator[subprocess.Popen[str]]:
+def dev(
+    directory: Path, port: int, nodes: int | None, *options: str
+) -> Iterator[subprocess.Popen[str]]:
     """The command, killed at the end if it still runs."""
     process = subprocess.Popen(
         [
@@ -28,6 +35,7 @@ def dev(directory: Path, port: int, nodes: int | None) -> Iterator[subprocess.Po
             *([] if nodes is None else [f"--nodes={nodes}"]),
             f"--data-dir={directory}",
             f"--port={port}",
+            *options,
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -111,9 +119,9 @@ def test_nodes_do_not_outlive_the_command(tmp_path: Path) -> None:
         until(lambda: not (tmp_path / "node-1" / "running").exists(), "its stop is clean")
 
 
-def refused(directory: Path, port: int, nodes: int | None) -> str:
+def refused(directory: Path, port: int, nodes: int | None, *options: str) -> str:
     """What a start says that can not go on; nothing was started."""
-    with dev(directory, port, nodes) as process:
+    with dev(directory, port, nodes, *options) as process:
         assert process.wait(TIMEOUT_S) == 2
         assert process.stderr is not None
         return process.stderr.read()
@@ -169,3 +177,54 @@ def test_a_second_cluster_on_the_same_ports_is_refused(tmp_path: Path) -> None:
         assert f"the address 127.0.0.1:{port} is in use by another process" in told
         assert "--port" in told
         assert "Traceback" not in told
+
+
+@pytest.fixture
+def user(tmp_path, monkeypatch):
+    """A shell without an address in its environment, its file of profiles, and a free port."""
+    shell = Shell("", tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", shell.environment["XDG_CONFIG_HOME"])
+    return shell, profiles.profiles_file(os.environ), int(free_addresses(2)[0].rpartition(":")[2])
+
+
+def test_a_secure_cluster_works_as_printed_and_stays_closed(tmp_path, user):
+    """Its profile goes with it, and the user's own stays as it is."""
+    shell, file, port = user
+    own = profiles.Profiles({"mine": f"127.0.0.1:{port}"}, "mine")
+    profiles.save(file, own)
+    data = tmp_path / "my data"
+    with dev(data, port, 1, "--secure") as process:
+        greeting = until_greeted(process)
+        commands = [line for line in greeting.splitlines() if "streamlog " in line]
+        assert shell.sh(" && ".join(commands))[1].endswith("a record\n")
+        assert profiles.load(file).current == "mine"
+        secrets = {path: path.read_text().strip() for path in data.glob("admin.*")}
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(TIMEOUT_S) == 0
+    assert profiles.load(file) == own
+    with dev(data, port, None) as process:
+        assert until_greeted(process) == greeting
+        anonymous = shell.decided("topic", "list", f"--ca-file={data}/certs/ca.crt")
+        assert "AUTHENTICATION_REQUIRED" in anonymous.stderr
+        (export,) = (line for line in greeting.splitlines() if "export " in line)
+        stubs = f"{sys.executable} -m examples.plain_path --bootstrap 127.0.0.1:{port}"
+        assert "bike-1 back" in shell.sh(f"{export}; {stubs}")[1]
+    assert len(secrets) == 2
+    for path, secret in secrets.items():
+        assert (path.read_text().strip(), path.stat().st_mode & 0o777) == (secret, 0o600)
+        assert secret not in greeting + (data / "node-1.log").read_text()
+
+
+def test_a_killed_secure_cluster_does_not_hinder_an_open_one(tmp_path, user):
+    shell, file, port = user
+    with dev(tmp_path / "closed", port, 1, "--secure") as process:
+        until_greeted(process)
+    left = profiles.load(file)
+    assert (list(left.bootstraps), left.current) == ([f"streamlog-dev-{port}"], None)
+    until(lambda: _is_free(port) and _is_free(port + 1), "its node stops")
+    with dev(tmp_path / "open", port, 1) as process:
+        until_greeted(process)
+        shell.create("t", "--bootstrap", f"127.0.0.1:{port}")
+        process.terminate()
+        process.wait(TIMEOUT_S)
+    assert "holds an open cluster" in refused(tmp_path / "open", port, None, "--secure")

@@ -66,6 +66,7 @@ class Tour:
             **os.environ,
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "STREAMLOG_BOOTSTRAP": f"127.0.0.1:{port}",
+            "XDG_CONFIG_HOME": str(directory / "configuration"),
         }
         self.dev: subprocess.Popen[str] | None = None
 
@@ -116,20 +117,23 @@ class Tour:
         return done.returncode, done.stdout
 
 
+@pytest.mark.parametrize("option", ["", pytest.param("--secure", marks=pytest.mark.long)])
 @pytest.mark.parametrize("page", EXPECTED)
-def test_every_command_of_a_page(page: str, tmp_path: Path) -> None:
-    """Does and prints what the page says."""
+def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None:
+    """Does and prints what the page says. Only programs need the line that `--secure` prints."""
+    export = ""
     tour = Tour(tmp_path)
     shown = list(steps((ROOT / page).read_text()))
     assert {"dev", "console", "python"} == {kind for kind, _, _ in shown}
     try:
         for kind, command, expected in shown:
             if kind == "dev":
-                code, output = 0, tour.start(command)
+                code, output = 0, tour.start(f"{command} {option}")
+                export = "".join(re.findall(r"export .*\n", output))
             elif kind == "python":
                 program = tmp_path / "program.py"
                 program.write_text(tour.here(command))
-                code, output = tour.run(f"{sys.executable} program.py")
+                code, output = tour.run(f"{export}{sys.executable} program.py")
                 expected = EXPECTED[page]
             else:
                 if command.startswith(WITHOUT_THE_CLUSTER):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
+import signal
 import tempfile
 from pathlib import Path
 from typing import Annotated
@@ -10,8 +12,9 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.node.kept_cluster import nodes_to_start
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.cli.node.dev_access import add_profile, provide_api_key, remove_profiles
+from streamlog.cli.node.kept_cluster import nodes_to_start, starts_secure
+from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
 from streamlog.cli.options import examples, whole_number
 from streamlog.cli.output import counted
 from streamlog.model.settings.address import PORT_MAX
@@ -27,7 +30,10 @@ def register(application: typer.Typer) -> None:
     """Add the command."""
 
     @application.command(
-        "dev", epilog=examples("streamlog dev", "streamlog dev --nodes 1 --data-dir ./data")
+        "dev",
+        epilog=examples(
+            "streamlog dev", "streamlog dev --secure", "streamlog dev --nodes 1 --data-dir ./data"
+        ),
     )
     def dev(
         nodes: Annotated[
@@ -53,23 +59,41 @@ def register(application: typer.Typer) -> None:
                 help="Port of the first node; others follow, then those of their metrics.",
             ),
         ] = 9092,
+        secure: Annotated[
+            bool,
+            typer.Option(
+                "--secure",
+                help="With TLS and logins: makes certificates, the user admin, and a profile for as"
+                " long as it runs. A kept cluster stays closed.",
+            ),
+        ] = False,
     ) -> None:
         """Run a cluster on this machine until Ctrl-C."""
         if data_dir is not None:
             directory = data_dir.resolve()
-            _run(nodes_to_start(directory, nodes) or NODES, directory, port)
+            count = nodes_to_start(directory, nodes) or NODES
+            _run(count, directory, port, secure=starts_secure(directory, asked=secure))
             return
         with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
-            _run(nodes or NODES, Path(temporary), port)
+            _run(nodes or NODES, Path(temporary), port, secure=secure)
 
 
-def _run(nodes: int, directory: Path, port: int) -> None:
+def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
     from streamlog.host import process
+
+    cluster = LocalCluster(directory, nodes, range(port, port + nodes), secure=secure)
+
+    async def start() -> None:
+        await cluster.start()
+        if secure:
+            await provide_api_key(cluster)
 
     async def main() -> None:
         stop = process.stop_signal()
-        cluster = LocalCluster(directory, nodes, range(port, port + nodes))
-        starting = asyncio.ensure_future(cluster.start())
+        if secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+            process.on_reload_signal(stop.set)  # a terminal that is closed leaves no profile
+        profile = None
+        starting = asyncio.ensure_future(start())
         stopping = asyncio.ensure_future(stop.wait())
         try:
             first = asyncio.FIRST_COMPLETED
@@ -81,10 +105,14 @@ def _run(nodes: int, directory: Path, port: int) -> None:
                 await asyncio.wait([starting, stopping], return_when=first)
             if starting.done():
                 starting.result()
-                typer.echo(greeting(cluster))
+                remove_profiles(cluster)
+                profile = add_profile(cluster) if secure else None
+                typer.echo(greeting(cluster, profile))
                 await watch(cluster, stop)
                 typer.echo("stopping")
         finally:
+            if profile:
+                remove_profiles(cluster)
             for waiter in (starting, stopping):
                 waiter.cancel()
             await asyncio.wait([starting, stopping])
@@ -93,20 +121,27 @@ def _run(nodes: int, directory: Path, port: int) -> None:
     process.run(main)
 
 
-def greeting(cluster: LocalCluster) -> str:
+def greeting(cluster: LocalCluster, profile: str | None) -> str:
     """What runs, and how to talk to it."""
     nodes = cluster.addresses
-    first = next(iter(nodes.values()))
+    target = f"--profile {profile}" if profile else f"--bootstrap {nodes[1]}"
+    ca, token = shlex.quote(str(cluster.ca_file)), shlex.quote(str(cluster.token_file))
+    closed = [
+        f"TLS and logins are on; the password of {ADMIN} is in {cluster.password_file}",
+        f"Programs connect with the CA and an API key of {ADMIN}:",
+        f"  export STREAMLOG_CA_FILE={ca} STREAMLOG_TOKEN_FILE={token}",
+    ]
     return "\n".join(
         [
             f"{counted(len(nodes), 'node')} serving; data in {cluster.directory}",
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
+            *(closed if cluster.secure else []),
             "Try, in another terminal:",
-            f"  streamlog topic create hello --partitions 3 --bootstrap {first}",
-            f"  echo 'a record' | streamlog produce hello --bootstrap {first}",
-            f"  streamlog consume hello --from start --exit --bootstrap {first}",
+            f"  streamlog topic create hello --partitions 3 {target}",
+            f"  echo 'a record' | streamlog produce hello {target}",
+            f"  streamlog consume hello --from start --exit {target}",
             *(
                 [f"  kill -9 $(cat {cluster.pid_file_of(2)})  # the others go on"]
                 if len(nodes) > 2

@@ -61,6 +61,18 @@ def nodes_to_start(directory: Path, asked: int | None) -> int | None:
     return count
 
 
+def starts_secure(directory: Path, *, asked: bool) -> bool:
+    """A kept cluster stays closed, or open. Raises CommandFailed when an open one shall be closed."""
+    if not any(directory.glob(f"node-*/{IDENTITY}")):
+        return asked
+    closed = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
+    if asked and not closed:
+        raise CommandFailed(
+            f"{directory} holds an open cluster: leave --secure out; {OTHERWISE}", EXIT_USAGE
+        )
+    return closed
+
+
 def refuse_several(directory: Path) -> None:
     """Raises CommandFailed when a single node shall start where `streamlog dev` keeps several."""
     if any(directory.glob(f"node-*/{IDENTITY}")) and not (directory / IDENTITY).exists():

@@ -19,9 +19,12 @@ from typing import TYPE_CHECKING
 
 from streamlog.cli import entry
 from streamlog.cli.failure import CommandFailed
+from streamlog.cli.profiles import SECURITY_KEYS
 
 if TYPE_CHECKING:
     from replication.ports import Network
+    from streamlog.client import Security
+    from streamlog.client.transport import Connector
 
 HOST = "127.0.0.1"
 CONTROLLERS_MAX = 3
@@ -35,7 +38,12 @@ RESERVE, RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
 ADMIN = "admin"
-PASSWORD_FILE = "admin.password"  # noqa: S105 - its name
+
+
+def forget_client_variables() -> None:
+    """For a program with a cluster of its own: TLS and login in its environment are of another."""
+    for key in SECURITY_KEYS:
+        os.environ.pop(f"STREAMLOG_{key.upper()}", None)
 
 
 def free_ports(count: int) -> list[int]:
@@ -82,7 +90,9 @@ class LocalCluster:
         self.secure = secure
         self.certs = directory / "certs"
         self.ca_file = self.certs / "ca.crt"
-        self.password_file = directory / PASSWORD_FILE
+        self.password_file = directory / "admin.password"
+        self.token_file = directory / "admin.token"
+        """Where `streamlog dev` keeps an API key of the admin."""
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     @property
@@ -96,15 +106,22 @@ class LocalCluster:
         return [self.directory / f"node-{node}" for node in self.addresses]
 
     @property
+    def admin_login(self) -> dict[str, str]:
+        """As a profile has it; empty when the cluster is open."""
+        login = {"ca_file": self.ca_file, "user": ADMIN, "password_file": self.password_file}
+        return {key: str(value) for key, value in login.items() if self.secure}
+
+    @property
     def client_environment(self) -> dict[str, str]:
-        """Variables with which commands and the Python client log in as the admin, if they must."""
-        if not self.secure:
-            return {}
-        return {
-            "STREAMLOG_CA_FILE": str(self.ca_file),
-            "STREAMLOG_USER": ADMIN,
-            "STREAMLOG_PASSWORD_FILE": str(self.password_file),
-        }
+        """The admin's login as variables."""
+        return {f"STREAMLOG_{key.upper()}": value for key, value in self.admin_login.items()}
+
+    @property
+    def security(self) -> Security:
+        """The admin's login for the Python client."""
+        from streamlog.client import Security
+
+        return Security.from_variables(self.client_environment)
 
     def audit_file_of(self, node: int) -> Path:
         """Where a secure node records logins, refusals and changes."""
@@ -204,13 +221,19 @@ class LocalCluster:
 
     async def await_ready(self) -> None:
         """Wait until every started node serves. Raises CommandFailed when one ended or hangs."""
+        # gRPC is imported only after processes were started: it and fork do not go together.
+        from streamlog.client.connections.grpc_transport import GrpcConnector
+        from streamlog.client.connections.tls import TlsFiles
+        from streamlog.host.network import NodeNetwork
+
+        network = GrpcConnector(tls=TlsFiles(self.ca_file)) if self.secure else NodeNetwork()
         deadline = asyncio.get_running_loop().time() + START_TIMEOUT_S
         waiting = list(self._processes)
         while waiting:
             for node in list(waiting):
                 if self.exit_code(node) is not None:
                     raise CommandFailed(self.how_it_ended(node))
-                if await self._serves(node):
+                if await serves(network, self.addresses[node], HEALTH_TIMEOUT_MS):
                     waiting.remove(node)
             if waiting and asyncio.get_running_loop().time() > deadline:
                 raise CommandFailed(
@@ -219,25 +242,6 @@ class LocalCluster:
                 )
             if waiting:
                 await asyncio.sleep(HEALTH_PAUSE_S)
-
-    async def _serves(self, node: int) -> bool:
-        # gRPC is imported only after processes were started: it and fork do not go together.
-        from streamlog.host.network import NodeNetwork
-
-        if not self.secure:
-            return await serves(NodeNetwork(), self.addresses[node], HEALTH_TIMEOUT_MS)
-        import grpc
-        from grpc_health.v1 import health_pb2, health_pb2_grpc
-
-        trust = grpc.ssl_channel_credentials(self.ca_file.read_bytes())
-        options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
-        async with grpc.aio.secure_channel(self.addresses[node], trust, options) as channel:
-            check = health_pb2_grpc.HealthStub(channel).Check
-            try:
-                answer = await check(health_pb2.HealthCheckRequest(), timeout=1)
-            except grpc.RpcError:
-                return False
-        return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
     def how_it_ended(self, node: int) -> str:
         """What is known of a node that ended."""
@@ -275,18 +279,19 @@ class LocalCluster:
         return "\n  ".join([f" the end of {self.log_of(node)}:", *lines])
 
 
-async def serves(network: Network, address: str, timeout_ms: float) -> bool:
+async def serves(network: Network | Connector, address: str, timeout_ms: float) -> bool:
     """The node at the address answers the standard health check, and says that it serves."""
     from grpc_health.v1 import health_pb2
 
     from replication.ports import CallFailed
+    from streamlog.client.transport import TransportError
     from streamlog.server.health import SERVICE_NAME
 
     channel = network.connect(address)
     try:
         request = health_pb2.HealthCheckRequest().SerializeToString()
         answer = await channel.unary(f"/{SERVICE_NAME}/Check", request, timeout_ms)
-    except CallFailed:
+    except (CallFailed, TransportError):
         return False
     finally:
         await channel.close()

@@ -35,7 +35,7 @@ x-node: &node
 x-environment: &environment
   STREAMLOG_BIND: 0.0.0.0:9092
   STREAMLOG_OPERATIONS_BIND: 0.0.0.0:9464
-  # Traffic is not encrypted; the network of the composition is its own.
+  # Traffic is not encrypted; the network of the composition is its own. See compose.secure.yaml.
   STREAMLOG_INSECURE: "true"
   STREAMLOG_CONTROLLERS: 1@node-1:9092,2@node-2:9092,3@node-3:9092
   # Forms a cluster of three blank nodes, and nothing when one of them belongs to a cluster. For a

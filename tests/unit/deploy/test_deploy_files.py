@@ -121,6 +121,8 @@ def test_the_variables_of_a_node_are_settings() -> None:
     )
     assert unknown_variables(variables) == []
     config = resolve({}, variables, NODE_TOML).config
+    assert (config.insecure, config.authentication) == (False, "required")
+    assert Path(config.audit_file).parent == Path("/var/log", unit()["Service"]["LogsDirectory"])
     assert config.is_controller
     assert config.bootstrap
 
@@ -262,6 +264,10 @@ def test_the_composition_is_of_the_specification(compose: Any, schema: Any) -> N
     """The part of the specification that it uses, as a schema that refuses every other key."""
     jsonschema.Draft202012Validator.check_schema(schema)
     jsonschema.validate(compose, schema)
+    secure = yaml.safe_load((DEPLOY / "compose.secure.yaml").read_text())
+    for name, service in compose["services"].items():
+        secure["services"][name] = service | secure["services"][name]
+    jsonschema.validate(secure, schema)
 
 
 @pytest.mark.parametrize(

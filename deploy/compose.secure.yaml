@@ -1,0 +1,84 @@
+# Closes the cluster of compose.yaml: TLS, logins and audit files. From the top of the repository:
+#   export COMPOSE_FILE=deploy/compose.yaml:deploy/compose.secure.yaml
+#   docker compose up --build --wait
+#   docker compose run --rm client topic create rides --partitions 3
+# Its own name gives it its own volumes, apart from those of an open cluster.
+name: streamlog-secure
+
+x-node: &node
+  environment:
+    STREAMLOG_INSECURE: "false"
+    STREAMLOG_CERTS_DIR: /etc/streamlog/secrets
+    STREAMLOG_ADMIN_PASSWORD_FILE: /etc/streamlog/secrets/admin.password
+    STREAMLOG_AUDIT_FILE: /var/log/streamlog/audit.jsonl
+    STREAMLOG_OPERATIONS_TLS: "true"
+  depends_on:
+    certs:
+      condition: service_completed_successfully
+
+services:
+  # Makes what is missing, renews the certificates, and gives each container its own secrets only.
+  certs:
+    image: streamlog
+    build:
+      context: ..
+      dockerfile: deploy/image/Containerfile
+    user: root
+    network_mode: none
+    working_dir: /secrets/all
+    healthcheck:
+      disable: true
+    entrypoint:
+      - /bin/sh
+      - -ec
+      - |
+        umask 077
+        test -s admin.password || head -c 24 /dev/urandom | base64 > admin.password
+        streamlog certs init . --node 1=node-1,127.0.0.1 --node 2=node-2,127.0.0.1 --node 3=node-3,127.0.0.1
+        streamlog certs renew .
+        for node in node-1 node-2 node-3; do
+          install -o 10001 -m 0600 admin.password $$node/* ../$$node
+        done
+        install -o 10001 -m 0600 admin.password ca.crt ../client
+    volumes:
+      - secrets:/secrets/all
+      - node-1-secrets:/secrets/node-1
+      - node-2-secrets:/secrets/node-2
+      - node-3-secrets:/secrets/node-3
+      - client-secrets:/secrets/client
+
+  node-1:
+    <<: *node
+    volumes:
+      - node-1-secrets:/etc/streamlog/secrets:ro
+      - node-1-audit:/var/log/streamlog
+
+  node-2:
+    <<: *node
+    volumes:
+      - node-2-secrets:/etc/streamlog/secrets:ro
+      - node-2-audit:/var/log/streamlog
+
+  node-3:
+    <<: *node
+    volumes:
+      - node-3-secrets:/etc/streamlog/secrets:ro
+      - node-3-audit:/var/log/streamlog
+
+  client:
+    environment:
+      STREAMLOG_CA_FILE: /etc/streamlog/secrets/ca.crt
+      STREAMLOG_USER: admin
+      STREAMLOG_PASSWORD_FILE: /etc/streamlog/secrets/admin.password
+    volumes:
+      - client-secrets:/etc/streamlog/secrets:ro
+
+volumes:
+  secrets:
+  node-1-secrets:
+  node-1-audit:
+  node-2-secrets:
+  node-2-audit:
+  node-3-secrets:
+  node-3-audit:
+  client-secrets:

@@ -74,7 +74,7 @@ class Batch:
             record_count=len(self.timestamps),
             timestamp_ms=first,
         )
-        draft = replace(draft, max_timestamp_ms=max(self.timestamps))
+        draft = replace(draft, max_timestamp_ms=min(max(self.timestamps), 2**63 - 1))
         if self.producer is not None:
             producer_id, epoch, sequence = self.producer
             draft = replace(

@@ -91,7 +91,8 @@ def _find_in_batch(
         found_ms = header.first_timestamp_ms + record.timestamp_delta_ms
         late_enough = timestamp_ms is None or found_ms >= timestamp_ms
         if late_enough and base + record.offset_delta >= first:
-            return Offset(base + record.offset_delta), found_ms
+            # Nobody has checked the deltas of single records, and answers have 64 bits.
+            return Offset(base + record.offset_delta), max(-(2**63), min(found_ms, 2**63 - 1))
     return None
 
 

@@ -1,0 +1,179 @@
+"""A node that requires a login, on the simulated ports, and a client's calls of it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import asdict, replace
+from functools import cache
+from typing import Any, Final, NamedTuple, TypeVar, cast
+
+from google.protobuf import descriptor_pool, message_factory
+
+from jepsen_like.sim.ports.clock import SimClock
+from jepsen_like.sim.ports.disk import SimDisk
+from jepsen_like.sim.ports.fabric import Fabric, NetworkConditions
+from jepsen_like.sim.ports.network import SimNetwork
+from jepsen_like.sim.ports.scheduler import Scheduler
+from replication.ports import CallFailed, Ports, StatusCode
+from streamlog.access.ports import AccessPorts
+from streamlog.model.access import scram
+from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, new_api_key
+from streamlog.model.settings.node import NodeConfig
+from streamlog.server import health, reflection
+from streamlog.server.node import PUBLIC_SERVICES, build_node
+from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
+
+T = TypeVar("T")
+METHODS: Final = {
+    method.name: method
+    for service in (*PUBLIC_SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAMES[1])
+    for method in descriptor_pool.Default().FindServiceByName(service).methods
+}
+"""Descriptors of all that clients can call."""
+_CONFIG: Final = NodeConfig(
+    bind="node:9092",
+    bootstrap=True,
+    insecure=True,
+    authentication="required",
+    admin_password_file="unread",  # noqa: S106
+    journal_file_bytes=1 << 20,
+    groups_partitions=1,
+)
+_PASSWORD: Final = (scram.SHA_256, "pencil", bytes(scram.SALT_BYTES), scram.ITERATIONS)
+CREDENTIAL: Final = scram.derive(*_PASSWORD)
+_SALTED: Final = scram.salted_password(*_PASSWORD)
+_SILENCE_S: Final = 0.05
+"""Of a stream, until the client sends its next message or hangs up."""
+_PATIENCE_S: Final = 300
+
+
+class Answer(NamedTuple):
+    """Of a call. `code` is OK for a stream that the client gave up, too."""
+
+    code: StatusCode
+    messages: list[bytes]
+
+
+class _Defects(logging.Handler):
+    """Keeps the exceptions that nodes log and go on after."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.ERROR)
+        self.errors: list[BaseException] = []
+        logging.root.addHandler(self)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.exc_info and record.exc_info[1]:
+            self.errors.append(record.exc_info[1])
+
+
+_defects = cache(_Defects)
+
+
+def request_of(method: str, fields: dict[str, Any]) -> Any:
+    """Inner messages are dicts, too."""
+    return message_factory.GetMessageClass(METHODS[method].input_type)(**fields)
+
+
+class ClosedNode:
+    """With the users admin and alice. Each method raises what went wrong within the node."""
+
+    def __init__(self, verify_jwt: Any = None) -> None:
+        """`verify_jwt`: as in `AccessPorts`."""
+        self._scheduler = scheduler = Scheduler(0)
+        self._loop, self._errors = scheduler.new_loop("node"), _defects().errors
+        fabric = Fabric(scheduler, NetworkConditions(spike_probability=0))
+        fabric.on_handler_error = lambda _host, _method, error: self._errors.append(error)
+        network = SimNetwork(fabric, "node", self._loop, node_id=1)
+        self._ports = Ports(SimClock(self._loop), SimDisk(), network, scheduler.random("node"))
+        self._access = AccessPorts(lambda _: None, verify_jwt, (CREDENTIAL,))
+        self._channel = SimNetwork(fabric, "client", self._loop).connect(_CONFIG.bind)
+        self.start()
+        self.admin = self.log_in()
+        key, token = new_api_key("alice", bytes(range(API_KEY_RANDOM_BYTES)))
+        self.alice = f"Bearer {token}"
+        self.ask("AlterAccess", put=[{"user": {"name": "alice"}}, {"api_key": asdict(key)}])
+
+    def start(self) -> None:
+        """With what is on the disk."""
+        self._node = build_node(_CONFIG, self._ports, self._access)
+        self._run(self._node.start())
+
+    def stop(self) -> None:
+        """As on SIGTERM."""
+        self._run(self._node.stop())
+        self._ports = replace(self._ports, disk=cast("SimDisk", self._ports.disk).process_killed())
+
+    def log_in(self) -> str:
+        """The authorization of a new session of admin."""
+        return self._run(self._log_in())
+
+    def ask(self, method: str, **fields: Any) -> Any:
+        """The response to a call of admin, which must succeed in the end."""
+        request = request_of(method, fields).SerializeToString()
+        for _ in range(100):
+            if (answer := self.call(method, [request], self.admin)).messages:
+                kind = message_factory.GetMessageClass(METHODS[method].output_type)
+                return kind.FromString(answer.messages[0])
+            self._run(asyncio.sleep(_SILENCE_S))
+        raise AssertionError(f"{method}: {answer}")
+
+    def call(self, method: str, requests: Sequence[bytes], authorization: str) -> Answer:
+        """Fails for an internal error, of the call or of an entry in it."""
+        try:
+            answer = self._run(self._call(method, requests, authorization))
+            assert answer.code not in {StatusCode.INTERNAL, StatusCode.UNKNOWN}, answer
+            assert not any(b"INTERNAL_ERROR" in each for each in answer.messages), answer
+        except Exception as error:
+            error.add_note(f"{method} by {authorization!r:.200}: {requests!r:.1000}")
+            raise
+        return answer
+
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        result = self._scheduler.complete(self._loop.create_task(work), _PATIENCE_S)
+        if self._errors:
+            raise self._errors[0]
+        assert self._node.failure is None, self._node.failure
+        assert not self._loop.failures, self._loop.failures
+        return result
+
+    async def _call(self, name: str, requests: Sequence[bytes], authorization: str) -> Answer:
+        path, messages = _path(name), []
+        try:
+            if not METHODS[name].server_streaming:
+                timeout_ms = (_PATIENCE_S + 1) * 1_000
+                response = await self._channel.unary(path, requests[0], timeout_ms, authorization)
+                return Answer(StatusCode.OK, [response])
+            stream = self._channel.stream(path, authorization)
+            for request in requests:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_SILENCE_S):
+                        with suppress(CallFailed):  # `receive` tells why.
+                            await stream.send(request)
+                        while (message := await stream.receive()) is not None:
+                            messages.append(message)
+            stream.cancel()
+        except CallFailed as failure:
+            return Answer(failure.code, messages)
+        return Answer(StatusCode.OK, messages)
+
+    async def _log_in(self) -> str:
+        client = scram.ScramClient(scram.SHA_256, "admin", b"nonce")
+        stream = self._channel.stream(_path("Login"))
+
+        async def step(message: bytes) -> LoginResponse:
+            request = LoginRequest(mechanism=scram.SHA_256, message=message)
+            await stream.send(request.SerializeToString())
+            return LoginResponse.FromString(await stream.receive() or b"")
+
+        client.challenge((await step(client.first)).message)
+        token = (await step(client.final(_SALTED))).session_token
+        await stream.receive()
+        return f"Bearer {token}"
+
+
+def _path(method: str) -> str:
+    return f"/{METHODS[method].containing_service.full_name}/{method}"

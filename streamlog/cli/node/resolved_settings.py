@@ -203,17 +203,21 @@ def read_file(path: Path) -> dict[str, str]:
     """Text by key of a TOML file. Raises CommandFailed."""
     try:
         tables = tomllib.loads(path.read_text("utf-8-sig"))  # Editors put a mark before the text.
+        return _texts(path, tables)
     except OSError as error:
         raise CommandFailed(
             f"can not read the configuration {path}: {error.strerror}", EXIT_USAGE
         ) from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except (ValueError, RecursionError) as error:  # Also thousands of digits, or of brackets.
         hint = ""
         if "overwrite a value" in str(error):
             hint = (
                 '; a key is there twice, or continues another one and needs quotes: "bind.protocol"'
             )
         raise CommandFailed(f"{path} is not TOML: {error}{hint}", EXIT_USAGE) from error
+
+
+def _texts(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
     texts: dict[str, str] = {}
     for key, value in _entries(tables):
         if isinstance(value, list) and all(isinstance(item, str) for item in value):

@@ -349,8 +349,8 @@ class Network(Protocol):
         OSError(EADDRINUSE) when the port is taken."""
         ...
 
-    def connect(self, address: str) -> Channel:
-        """A channel; nothing is sent yet."""
+    def connect(self, address: str, node_id: int | None = None) -> Channel:
+        """A channel; nothing is sent yet. With `node_id`, a certificate there must be that node's."""
         ...
 
 

@@ -128,7 +128,7 @@ class PeerLink:
             self.node_id if member else None,
             self._handler.heard_of(self.node_id),
         )
-        return self._network.connect(address), hello
+        return self._network.connect(address, self.node_id), hello
 
     async def _run_control(self) -> None:
         await self._stay_connected(self._control_session)

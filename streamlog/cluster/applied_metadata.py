@@ -31,7 +31,7 @@ async def await_metadata(
         if (address := view.address_of(other)) is None:
             return False
         try:
-            await channels.call(address, "AwaitMetadata", request, TIMEOUT_MS)
+            await channels.call(address, "AwaitMetadata", request, TIMEOUT_MS, other)
         except (StreamlogError, CallFailed):
             return False
         return True

@@ -39,16 +39,24 @@ class PeerChannels:
 
     def __init__(self, network: Network, service: str = SERVICE) -> None:
         self._network, self._service = network, service
-        self._channels: dict[str, Channel] = {}
+        self._channels: dict[tuple[str, int | None], Channel] = {}
 
-    async def call(self, address: str, method: str, request: bytes, timeout_ms: float) -> bytes:
-        """Call a method of the service at an address. Raises StreamlogError, CallFailed."""
-        channel = self._channels.get(address)
+    async def call(
+        self,
+        address: str,
+        method: str,
+        request: bytes,
+        timeout_ms: float,
+        node_id: int | None = None,
+    ) -> bytes:
+        """Call a method of the service at an address; with `node_id`, on no other node than that.
+        Raises StreamlogError, CallFailed."""
+        channel = self._channels.get((address, node_id))
         if channel is None:
             if len(self._channels) >= CHANNELS_MAX:
                 await self._channels.pop(next(iter(self._channels))).close()
-            channel = self._network.connect(address)
-            self._channels[address] = channel
+            channel = self._network.connect(address, node_id)
+            self._channels[address, node_id] = channel
         try:
             return await channel.unary(f"/{self._service}/{method}", request, timeout_ms)
         except CallFailed as failed:

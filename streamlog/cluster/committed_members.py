@@ -47,13 +47,13 @@ class CommittedMembers:
         for node_id, asked in by_leader.items():
             address = self._view.address_of(node_id)
             if address is not None:
-                members.update(await self._ask(address, asked[:GROUPS_MAX]))
+                members.update(await self._ask(node_id, address, asked[:GROUPS_MAX]))
         return members
 
-    async def _ask(self, address: str, group_ids: Sequence[GroupId]) -> Members:
+    async def _ask(self, node_id: NodeId, address: str, group_ids: Sequence[GroupId]) -> Members:
         request = pb.ListMembersRequest(group_ids=group_ids).SerializeToString()
         try:
-            answer = await self._channels.call(address, "ListMembers", request, TIMEOUT_MS)
+            answer = await self._channels.call(address, "ListMembers", request, TIMEOUT_MS, node_id)
             groups = pb.ListMembersResponse.FromString(answer).groups
         except (StreamlogError, CallFailed, DecodeError) as error:
             _log.info("members_not_told", extra={"address": address, "reason": str(error)})

@@ -176,20 +176,20 @@ class Repairer:
         order = sorted(nodes, key=lambda n: (n != group.leader, n not in live, n))
         addresses = ((node_id, self._view.address_of(node_id)) for node_id in order)
         sources: list[tuple[str, FetchCopy]] = [
-            (f"node {node_id}", partial(self._fetch, address, group.creation))
+            (f"node {node_id}", partial(self._fetch, node_id, address, group.creation))
             for node_id, address in addresses
             if address is not None
         ]
         return sources or [("nobody", _fetch_from_nobody)]
 
     async def _fetch(
-        self, address: str, creation: GroupCreation, start: Offset, end: Offset
+        self, node_id: NodeId, address: str, creation: GroupCreation, start: Offset, end: Offset
     ) -> Copy:
         request = pb.ReadLogRequest(
             group_id=creation.group_id, start_offset=start, end_offset=end, max_bytes=READ_BYTES
         )
         answer = await self._channels.call(
-            address, "ReadLog", request.SerializeToString(), READ_TIMEOUT_MS
+            address, "ReadLog", request.SerializeToString(), READ_TIMEOUT_MS, node_id
         )
         frames = pb.ReadLogResponse.FromString(answer).frames
         entries, _ = self._codec.split(creation, frames)

@@ -24,7 +24,7 @@ SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
 ENDPOINT: Final = "PeerEndpoint"
 ENDPOINTS_MAX: Final = 1_000
 """Remembered; with more, all are asked for again."""
-_BAD_CERTIFICATE: Final = ("certificate", "verification")
+_BAD_CERTIFICATE: Final = ("certificate_verify_failed", "verification", "not in peer certificate")
 """Words of gRPC, which has no status for it."""
 
 _LOG = logging.getLogger(__name__)
@@ -87,18 +87,18 @@ class Endpoints:
             try:
                 answer = await ask(address, f"/{SERVICE}/{ENDPOINT}", request, timeout_ms, ca)
             except CallFailed as failure:
-                said = failure.message.removeprefix(f"{address}: ")
-                if tls and any(word in said.lower() for word in _BAD_CERTIFICATE):
-                    reason = (
-                        "the certificate of its bind is not for that host, or not of tls.ca.file"
-                    )
-                    raise self.refused(address, f"{reason}: {said}") from None
                 if failure.code is not StatusCode.UNAVAILABLE:
                     raise
+                if own is None and "Connection refused" in failure.message:
+                    raise  # an open node does not load the public CAs for one that is down
                 failures.append(failure)
             else:
                 _remember(self._speaks_tls, address, tls)
                 return answer
+        for said in (each.message.removeprefix(f"{address}: ") for each in failures):
+            if any(words in said.lower() for words in _BAD_CERTIFICATE):
+                reason = "the certificate of its bind is not for that host, or not of tls.ca.file"
+                raise self.refused(address, f"{reason}: {said}")
         raise failures[0]
 
 

@@ -85,8 +85,9 @@ class ServerConnection(PeerConnection):
         if refusal is not None:
             assert self._transport is not None
             if self._listener.log_limit.allows(self._host, refusal.message):
-                told = {"peer": self.peer, "reason": refusal.message}
-                _LOG.warning("peer_connection_refused", extra=told)
+                _LOG.warning(
+                    "peer_connection_refused", extra={"peer": self.peer, "reason": refusal.message}
+                )
             self._ending = self._closed_for_sending = self._discarding = True
             self._transport.write(SERVER_PREFACE + end_frame(refusal))
             self._loop.call_soon(self.close_soon)

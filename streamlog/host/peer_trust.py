@@ -104,8 +104,10 @@ class PeerTrust:
                 self._check(verified)
             except CertificateRefused as error:
                 if limit.allows(str(verified.node_id), str(error)):
-                    told = {"peer": connection.peer, "reason": str(error)}
-                    _LOG.info("peer_connection_ended", extra=told)
+                    _LOG.info(
+                        "peer_connection_ended",
+                        extra={"peer": connection.peer, "reason": str(error)},
+                    )
                 connection.abort()
 
     def _check(self, verified: _Verified) -> None:

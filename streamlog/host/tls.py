@@ -34,6 +34,8 @@ REMINDER_S: Final = 3_600.0
 RENEW_BEFORE_MS: Final = 30 * 86_400_000
 RENEW_BEFORE_SHARE: Final = 5
 """A short-lived certificate is due in this last part of its life; tools renew in the last third."""
+_UNKNOWN_CA: Final = range(18, 22)
+"""OpenSSL has four codes for it, and words such as "self-signed certificate in certificate chain"."""
 _NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
 
 _LOG = logging.getLogger(__name__)
@@ -197,7 +199,10 @@ def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
 def reason_of(error: OSError) -> str:
     """What OpenSSL or the system has to say, without the places in their sources."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return error.verify_message
+        unknown_ca = error.verify_code in _UNKNOWN_CA
+        return (
+            "the certificate is of a CA that is not trusted" if unknown_ca else error.verify_message
+        )
     if isinstance(error, ssl.SSLError) and error.reason:
         return error.reason.lower().replace("_", " ")
     return str(error)

@@ -9,6 +9,7 @@ import typer
 
 from streamlog.cli.failure import EXIT_FAILED
 from streamlog.cli.operators import open_damage
+from streamlog.cli.operators.protection import Protection
 from streamlog.cli.operators.replicas import answer_of, lost_lines, replicas_of, size_of, totals_of
 from streamlog.cli.options import DryRun
 from streamlog.cli.output import Cell, Output, OutputOption, counted, say, show, table
@@ -45,7 +46,8 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
 
     Exit code 0: all is well; 1: a node is down or does not answer, a partition has no leader,
     something that a node stores is damaged, or lost, and not repaired or replaced yet, or something
-    else is wrong with a node, a full disk say.
+    else is wrong with a node, a full disk say. An open cluster and a certificate that expires soon
+    are warned of, and do not change the exit code.
     """
     cluster = await admin.describe_cluster()
     moving = len(await admin.list_moves(progress=False))
@@ -55,9 +57,12 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     totals = totals_of(topics, stored) if stored or not topics else None
     lost = lost_lines(stored)
     rows = _node_rows(cluster)
+    security = {}
     for row in rows:
         told = damage.get(row["node"])
+        security[row["node"]] = None if told is None else told.security
         row["damaged_ranges"] = None if told is None else told.range_count
+    protection = Protection(cluster.cluster_version, security)
     lines = [
         f"cluster {cluster.cluster_id}",
         table(rows, NODE_COLUMNS),
@@ -78,7 +83,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
             " promised; what a node waits for is in its /readyz and its log"
         )
     say(
-        "\n".join([*lines, *lost, *open_damage.lines(damage)]),
+        "\n".join([*lines, *protection.lines(), *lost, *open_damage.lines(damage)]),
         {
             "cluster_id": cluster.cluster_id,
             "cluster_version": cluster.cluster_version,
@@ -94,9 +99,13 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
             "moving_partitions": moving,
             **open_damage.as_json(damage),
             "lost_replicas": sum(replica.lost for replica in stored),
+            "security": protection.as_json(),
         },
         output,
     )
+    if output is Output.TABLE:
+        for warning in protection.warnings():
+            typer.echo(warning, err=True)
     if (
         cluster.leaderless_partition_count
         or not all(node.live for node in cluster.nodes)

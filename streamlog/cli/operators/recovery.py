@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -45,6 +46,7 @@ PassOver = Annotated[
 
 
 def force_partition(
+    target: Target,
     topic: TopicName,
     partition: Annotated[
         int, number_argument("PARTITION", low=0, high=ID_MAX, meaning="Partition.")
@@ -71,11 +73,15 @@ def force_partition(
     the node hears of a majority. Of the replicas that are left take the one of the highest last
     term, among those of the highest end: --dry-run asks all nodes, and lists them best first.
     Refused, too, while a better one answers.
+
+    A cluster that requires logins takes it from a node only: add --node-certs-dir with the certs.dir
+    of one.
     """
-    _force((topic, partition), node, dry_run, yes, consent, pass_over or (), output)
+    _force(target, (topic, partition), node, dry_run, yes, consent, pass_over or (), output)
 
 
 def force_cluster(
+    target: Target,
     node: NodeOption,
     dry_run: DryRun = False,
     yes: Yes = False,
@@ -98,11 +104,15 @@ def force_cluster(
     the highest last term, among those of the highest end: --dry-run asks all nodes, and lists them
     best first. Refused while a better one answers. Partitions come after it, one by one:
     'streamlog partition force-recover'.
+
+    A cluster that requires logins takes it from a node only: add --node-certs-dir with the certs.dir
+    of one.
     """
-    _force(None, node, dry_run, yes, consent, pass_over or (), output)
+    _force(target, None, node, dry_run, yes, consent, pass_over or (), output)
 
 
 def _force(
+    target: Target,
     partition: tuple[str, int] | None,
     node: str,
     dry_run: bool,
@@ -113,7 +123,7 @@ def _force(
 ) -> None:
     """Plan, tell, ask twice, and do it. `partition`: None: the metadata. Raises CommandFailed,
     typer.Abort."""
-    target = Target(parse_addresses(node, "--node"), "--node")
+    target = replace(target, addresses=parse_addresses(node, "--node"), source="--node")
     if len(target.addresses) != 1:
         raise CommandFailed("--node names one node", EXIT_USAGE)
     address = target.addresses[0]

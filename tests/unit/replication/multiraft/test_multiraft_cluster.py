@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,6 +19,7 @@ from replication.errors import (
     StorageFailed,
 )
 from replication.multiraft import ReplicationSettings
+from replication.ports import Principal, PrincipalKind
 from replication.raft.effects import Role
 from replication.raft.events import ReadRequested
 from replication.raft.messages import AppendEntries
@@ -457,6 +459,27 @@ def test_a_node_of_another_cluster_or_with_a_foreign_disk_is_refused(three: Clus
     reasons = [three.nodes[n].host.refusals.get(NodeId(3), "") for n in (1, 2)]
     assert all("belongs to cluster" in reason for reason in reasons)
     assert "cluster" in three.nodes[3].host.refusals[NodeId(1)]
+
+
+def test_a_node_can_not_speak_with_the_certificate_of_another(three: Cluster) -> None:
+    """Its Hello must name the node that the network found it to be."""
+    three.await_leader(7)
+    three.nodes[3].network.principal = Principal(PrincipalKind.NODE, "9")
+    three.kill(1)
+    three.boot(1)
+    three.sleep(2.0)
+    assert three.nodes[3].host.refusals[NodeId(1)] == "node 3 came with the certificate of node 9"
+
+
+def test_links_tell_the_network_whose_certificate_they_expect(
+    three: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It can not know from an address."""
+    network = three.nodes[3].network
+    monkeypatch.setattr(network, "connect", connect := Mock(wraps=network.connect))
+    three.kill(1)
+    three.sleep(2.0)
+    assert (three.nodes[3].address_of(NodeId(1)), 1) in [each.args for each in connect.mock_calls]
 
 
 def test_damaged_frames_end_the_stream_and_are_never_appended(three: Cluster) -> None:

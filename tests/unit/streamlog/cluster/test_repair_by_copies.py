@@ -90,7 +90,7 @@ class Peers:
     def __init__(self) -> None:
         self.hosts: dict[str, GroupHost] = {}
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str, _node_id: int | None = None) -> Channel:
         async def unary(method: str, request: bytes, timeout_ms: float) -> bytes:
             assert method.endswith("/ReadLog")
             await asyncio.sleep(0.001)

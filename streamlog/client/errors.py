@@ -80,10 +80,6 @@ class PermissionDenied(ClientError):
     """The user may not do this; metadata: principal, operation, resource_type, name."""
 
 
-DENIALS = (AuthenticationFailed, PermissionDenied)
-"""They last until somebody acts."""
-
-
 class VersionNotSupported(ClientError):
     """The client and the node share no protocol version."""
 
@@ -359,6 +355,12 @@ def copy_of(error: ClientError, *, indefinite: bool | None = None) -> ClientErro
     if indefinite is not None:
         copied.indefinite = indefinite
     return copied
+
+
+def is_denial(error: ClientError) -> bool:
+    """It lasts until somebody changes credentials, rights or listeners."""
+    kinds = (AuthenticationFailed, PermissionDenied, TlsFailed)
+    return isinstance(error, kinds) and not error.retriable
 
 
 def naming_topic(error: ClientError, topic: str) -> ClientError:

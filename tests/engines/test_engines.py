@@ -1,12 +1,16 @@
 """The Spark data source, and the examples for Polars, pandas, Dask and Spark."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
 from pyspark.errors import StreamingQueryException
 from pyspark.sql.datasource import CaseInsensitiveDict
 
+from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.client import Acl, Operation, ResourceType, Security
 from streamlog.client.spark import StreamlogDataSource
+from streamlog.client.sync import Client
 from tests.fakes.node_processes import until
 from tests.integration.test_examples import EVERYWHERE, compiled, pieces
 
@@ -137,3 +141,22 @@ def test_the_page(spark, bootstrap):
     names = {"__name__": "__main__", "spark": spark}
     for line, piece in pieces(PAGE):
         exec(compiled(piece.replace(EVERYWHERE, bootstrap), PAGE, line), names)
+
+
+def test_a_closed_cluster_is_read_with_no_right_but_read(spark, tmp_path):
+    cluster, key = LocalCluster(tmp_path, nodes=1, secure=True), tmp_path / "key"
+    try:
+        asyncio.run(cluster.start())
+        security = Security.from_variables(cluster.client_environment)
+        with Client(cluster.bootstrap, security=security) as client, client.admin() as admin:
+            admin.create_topic("t", partitions=1)
+            admin.create_user("spark", None)
+            admin.alter_access(put=[Acl("User:spark", Operation.READ, ResourceType.TOPIC, "t")])
+            key.touch(0o600)
+            key.write_text(admin.create_api_key("spark").token)
+            send(client, "t", range(3), partitions=1)
+        files = {"caFile": str(cluster.ca_file), "tokenFile": str(key)}
+        frame = spark.read.load("t", "streamlog", bootstrap=cluster.bootstrap, **files)
+        assert numbers(frame) == [0, 1, 2]
+    finally:
+        cluster.kill_all()

@@ -30,13 +30,13 @@ from streamlog.client.connections.connection import (
 )
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.errors import (
-    AuthenticationFailed,
     ClientError,
     ConnectionLost,
     PermissionDenied,
     TlsFailed,
     copy_of,
     from_wire,
+    is_denial,
     rejected,
 )
 from streamlog.client.records import TopicPartition
@@ -345,11 +345,12 @@ class ClusterMetadata:
             self._refresh_wanted.clear()
             try:
                 await self.refresh()
-            except AuthenticationFailed as error:
-                self._login_error = error
-                self._changed()
-            except ClientError:
-                self._refresh_wanted.set()
+            except ClientError as error:
+                if is_denial(error):
+                    self._login_error = error
+                    self._changed()
+                else:
+                    self._refresh_wanted.set()
             await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def call_any(

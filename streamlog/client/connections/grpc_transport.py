@@ -32,6 +32,7 @@ from streamlog.client.transport import (
     TlsError,
     TransportError,
 )
+from streamlog.model.errors import FAILED_PRECONDITION
 from streamlog.model.settings.address import is_loopback
 
 MESSAGE_BYTES_MAX: Final = 80 * 1024 * 1024
@@ -232,7 +233,7 @@ class _GrpcChannel:
     def _metadata(self, method: str, authorization: str) -> tuple[tuple[str, str]] | None:
         if not self._is_private and (authorization or method == LOGIN):
             raise TlsError(
-                _UNAVAILABLE,
+                FAILED_PRECONDITION,
                 "credentials go in clear text to loopback addresses only; give the cluster's CA as"
                 " ca_file, and the address of a TLS listener",
             )
@@ -287,6 +288,7 @@ class _GrpcChannel:
         if self._tls is not None:
             await self._tls.refresh()
             if self._tls.pem is not self._pem and not self._asked:
+                self._diagnosis = ""
                 await self._end()
         if self._lost_at_s is None or self.loop.time() - self._lost_at_s < RENEW_S or self._asked:
             return

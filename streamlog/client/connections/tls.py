@@ -62,9 +62,14 @@ class TlsFiles:
                 self.context, self.pem = self._checked(pem), pem
 
     def _read(self) -> Pem:
+        cert = read_file("cert_file", self._cert) if self._cert else None
+        if cert is not None and b"BEGIN CERTIFICATE" not in cert:
+            raise ValueError(
+                f"cert_file {self._cert} holds no certificate in PEM; are it and key_file swapped?"
+            )
         return Pem(
             read_file("ca_file", self._ca) if self._ca else None,
-            read_file("cert_file", self._cert) if self._cert else None,
+            cert,
             read_file("key_file", self._key, secret=True) if self._key else None,
         )
 
@@ -84,7 +89,7 @@ class TlsFiles:
         except OSError:
             raise ValueError(
                 f"cert_file {self._cert} and key_file {self._key} are not a certificate and its key"
-                " in PEM; are they swapped, or of two pairs?"
+                " in PEM; are they of two pairs?"
             ) from None
         return context
 

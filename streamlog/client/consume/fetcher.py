@@ -27,7 +27,6 @@ from streamlog.client.consume.fetch_stream import (
     PartitionFetch,
 )
 from streamlog.client.errors import (
-    DENIALS,
     ClientError,
     DataCorrupt,
     NotLeader,
@@ -36,6 +35,7 @@ from streamlog.client.errors import (
     copy_of,
     defect,
     from_wire,
+    is_denial,
     naming_topic,
 )
 from streamlog.client.records import TopicPartition
@@ -325,7 +325,7 @@ class Fetcher:
             self._on_out_of_range(state, error)
         elif isinstance(error, DataCorrupt):
             self._damaged(state, error)
-        elif isinstance(error, DENIALS):
+        elif is_denial(error):
             self.denied(state.topic, error)
             self._route_later(state, DENIED_PAUSE_MS)
         elif error.retriable or (self.follows_group and isinstance(error, TopicUnknown)):
@@ -353,7 +353,7 @@ class Fetcher:
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
         """The leader's connection broke: perhaps its node did."""
         for state in states:
-            if isinstance(error, DENIALS):
+            if is_denial(error):
                 self._refused(state, error)
             else:
                 self._route_later(state, error.retry_after_ms)

@@ -21,12 +21,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamlog.client.errors import (
-    DENIALS,
     BufferFull,
     ClientClosed,
     ClientError,
     CommitRefused,
     copy_of,
+    is_denial,
 )
 from streamlog.client.groups.coordinator_calls import may_help
 from streamlog.client.groups.member import PartitionId
@@ -154,7 +154,7 @@ class Commits:
         """None of them can succeed any more."""
         for commit in self._take_all():
             told = refused(error, commit.names)
-            told.indefinite |= commit.was_sent and isinstance(error, DENIALS)
+            told.indefinite |= commit.was_sent and is_denial(error)
             commit.end(told)
 
     def close(self) -> None:
@@ -193,7 +193,7 @@ class Commits:
 def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> ClientError:
     """Why a commit had no effect, with the partitions it was refused for: those that the
     coordinator named, or all of it. A denial stays one: reading on would not help."""
-    if isinstance(error, DENIALS):
+    if is_denial(error):
         return copy_of(error)
     by_text = {f"{topic_id}/{number}": pair for (topic_id, number), pair in names.items()}
     named = [

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
-from streamlog.client.errors import DENIALS, ClientError, NotReady, RecordRejected
+from streamlog.client.errors import ClientError, NotReady, RecordRejected, is_denial
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord
@@ -86,7 +86,7 @@ class DeadLetters:
                 failure.add_note(f"met while {place} was stored in {self.topic} as a dead letter")
                 if not isinstance(failure, ClientError) or failure.fatal:
                     raise  # A header is out of its bounds, say.
-                if isinstance(failure, (RecordRejected, *DENIALS)):
+                if isinstance(failure, RecordRejected) or is_denial(failure):
                     raise
                 _LOG.warning("dead_letter_failed", extra={**values, "error": str(failure)})
             else:

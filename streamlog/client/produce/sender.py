@@ -16,7 +16,6 @@ from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import LOG_SERVICE, NodeLimits
 from streamlog.client.errors import (
-    DENIALS,
     ClientError,
     ConnectionLost,
     DeliveryTimedOut,
@@ -25,6 +24,7 @@ from streamlog.client.errors import (
     copy_of,
     defect,
     from_wire,
+    is_denial,
     naming_topic,
     rejected,
 )
@@ -274,7 +274,7 @@ class Sender:
         """The leader could not be reached; nothing was sent."""
         for queue in queues:
             self._seal_overdue(queue)
-            if isinstance(error, DENIALS):
+            if is_denial(error):
                 self._fail_waiting(queue, error)
                 self.pump(queue)
             elif queue.waiting:

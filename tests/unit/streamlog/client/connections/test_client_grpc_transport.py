@@ -146,3 +146,26 @@ async def test_calls_on_a_closed_channel_are_errors() -> None:
             await channel.unary(ASK, b"", 60_000)
         with pytest.raises(TransportError):
             channel.stream(METHOD)
+
+
+async def test_a_stream_that_is_refused_during_a_write_may_be_tried_again() -> None:
+    """GRPC loses the status then, and calls it an internal error."""
+
+    async def refuse(_: object, context: grpc.aio.ServicerContext) -> None:
+        await context.abort(grpc.StatusCode.UNAVAILABLE, "not now")
+
+    server, methods = grpc.aio.server(), {"M": grpc.stream_stream_rpc_method_handler(refuse)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("S", methods)])
+    channel = GrpcConnector().connect(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+    await server.start()
+
+    async def write() -> None:
+        stream = channel.stream("/S/M")
+        for _ in range(20):
+            await stream.send(bytes(100_000))
+        await stream.receive()
+
+    errors = await asyncio.gather(*(write() for _ in range(30)), return_exceptions=True)
+    await channel.close()
+    await server.stop(None)
+    assert {error.code for error in errors} == {grpc.StatusCode.UNAVAILABLE.value[0]}

@@ -1,0 +1,72 @@
+"""Which credentials a command uses."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from streamlog.cli import profiles
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.node.resolved_settings import unknown_variables
+from streamlog.cli.node.settings import variable_of
+from streamlog.cli.security import MEANINGS, merged
+from streamlog.cli.target import resolve_target
+from streamlog.client.security import PUBLIC
+from streamlog.model.settings.node import NODE_SETTINGS
+
+LOGIN = {"user": "admin", "password_file": "p"}
+
+
+@pytest.mark.parametrize(
+    ("options", "variables", "found"),
+    [
+        ({}, {"STREAMLOG_USER": ""}, LOGIN),
+        ({"user": "admin"}, {}, LOGIN),
+        ({"user": "bob"}, {}, {"user": "bob"}),
+        ({"user": "bob"}, {"STREAMLOG_TOKEN_FILE": "t"}, {"user": "bob"}),
+        ({"token_file": "o"}, {"STREAMLOG_TOKEN_FILE": "t"}, {"token_file": "o"}),
+        ({"cert_file": "c"}, {}, {"cert_file": "c"}),
+    ],
+)
+def test_another_identity_inherits_the_ca_only(options: Any, variables: Any, found: Any) -> None:
+    assert merged(options, variables, {"ca_file": "ca", **LOGIN}) == {"ca_file": "ca", **found}
+
+
+@pytest.mark.parametrize(
+    ("bootstrap", "named", "used"),
+    [
+        (None, None, "a"),
+        ("h:1", None, "a"),
+        ("h:3", None, "c"),
+        ("h:2", None, None),
+        ("h:1,h:9", None, None),
+        ("h:9", "b", "b"),
+    ],
+)
+def test_credentials_go_to_their_profiles_addresses_only(
+    tmp_path: Path, bootstrap: Any, named: Any, used: Any
+) -> None:
+    environment, known = {"XDG_CONFIG_HOME": str(tmp_path)}, profiles.Profiles()
+    for name, own in {"a": "h:1", "b": "h:1,h:2", "c": "h:2,h:3"}.items():
+        known = known.with_profile(name, own, use=False, security={"user": name})
+    profiles.save(profiles.profiles_file(environment), known)
+    assert resolve_target(bootstrap, named, environment).of_profile.get("user") == used
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [('ca-file = "c"', "ca_file"), ('password = "x"', "password_file"), ("user = 1", "in quotes")],
+)
+def test_a_mistake_in_a_profile_is_named(tmp_path: Path, line: str, words: str) -> None:
+    (tmp_path / "file").write_text(f'[profiles.a]\nbootstrap = "h:1"\n{line}')
+    with pytest.raises(CommandFailed, match=words):
+        profiles.load(tmp_path / "file")
+
+
+def test_a_node_takes_no_variable_of_clients_for_a_setting() -> None:
+    assert MEANINGS.keys() == {*PUBLIC}
+    variables = {variable_of(key): "x" for key in (*PUBLIC, "node_certs_dir")}
+    assert unknown_variables(variables) == []
+    assert variables.keys().isdisjoint(map(variable_of, NODE_SETTINGS))

@@ -47,7 +47,7 @@ CREDENTIAL: Final = scram.derive(*_PASSWORD)
 _SALTED: Final = scram.salted_password(*_PASSWORD)
 _SILENCE_S: Final = 0.05
 """Of a stream, until the client sends its next message or hangs up."""
-_PATIENCE_S: Final = 300
+_PATIENCE_S: Final = 60
 
 
 class Answer(NamedTuple):
@@ -118,13 +118,14 @@ class ClosedNode:
             if (answer := self.call(method, [request], self.admin)).messages:
                 kind = message_factory.GetMessageClass(METHODS[method].output_type)
                 return kind.FromString(answer.messages[0])
-            self._run(asyncio.sleep(_SILENCE_S))
         raise AssertionError(f"{method}: {answer}")
 
     def call(self, method: str, requests: Sequence[bytes], authorization: str) -> Answer:
         """Fails for an internal error, of the call or of an entry in it."""
         try:
             answer = self._run(self._call(method, requests, authorization))
+            # The scheduler keeps cancelled timers until they are due, so time must pass.
+            self._run(asyncio.sleep(_SILENCE_S))
             assert answer.code not in {StatusCode.INTERNAL, StatusCode.UNKNOWN}, answer
             assert not any(b"INTERNAL_ERROR" in each for each in answer.messages), answer
         except Exception as error:

@@ -51,6 +51,7 @@ OTHER_VARIABLES: Final = frozenset(
         "USER",
         "PASSWORD_FILE",
         "TOKEN_FILE",
+        "NODE_CERTS_DIR",
     )
 )
 """Variables of the command line that are no settings of a node."""

@@ -38,6 +38,8 @@ from streamlog.host.process import OUT_OF_DESCRIPTORS
 from streamlog.host.tls import PeerTls, reason_of
 
 CONNECT_TIMEOUT_MS: Final = 1_000
+TURN_TIMEOUT_MS: Final = 10_000
+"""With TLS, for a connection and the wait behind others (`Endpoints.turns`)."""
 _GIVEN_UP: Final = "the call was given up here"
 
 _LOG = logging.getLogger(__name__)
@@ -269,6 +271,17 @@ class PeerChannel:
 
     async def open(self, method: str) -> ClientConnection:
         """A connection for the call. Raises CallFailed."""
+        if self._trust.tls is None:
+            return await self._reach(method)
+        turns = self._endpoints.turns(self._address, self._node_id)
+        try:
+            async with asyncio.timeout(TURN_TIMEOUT_MS / 1_000), turns:
+                return await self._reach(method)
+        except TimeoutError:
+            reason = f"too many calls wait for a connection to {self._address}"
+            raise CallFailed(StatusCode.UNAVAILABLE, reason) from None
+
+    async def _reach(self, method: str) -> ClientConnection:
         if any(connection.broken for connection in self._connections):
             # Whoever was told may be here before the connection is gone.
             self._endpoints.forget(self._address)

@@ -7,8 +7,10 @@ and whoever listens at the port that is told must show a node's certificate.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import Final, TypeVar
+from weakref import WeakValueDictionary
 
 from google.protobuf.message import DecodeError
 
@@ -24,6 +26,8 @@ SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
 ENDPOINT: Final = "PeerEndpoint"
 ENDPOINTS_MAX: Final = 1_000
 """Remembered; with more, all are asked for again."""
+OPENING_MAX: Final = 8
+"""Connections with TLS that are made at a time: of hundreds at once all would time out."""
 _BAD_CERTIFICATE: Final = ("certificate_verify_failed", "verification", "not in peer certificate")
 """Words of gRPC, which has no status for it."""
 
@@ -43,6 +47,7 @@ class Endpoints:
         self._speaks_tls: dict[str, bool] = {}
         self._unreachable: dict[str, int] = {}
         """Ports that no connection led to; the node is told when it is asked next."""
+        self._turns = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
         self._log_limit = LogLimit()
 
     async def find(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
@@ -62,6 +67,10 @@ class Endpoints:
         _remember(self.known, address, endpoint)
         _remember(self.last, address, endpoint)
         return endpoint
+
+    def turns(self, address: str, node_id: int | None) -> asyncio.Semaphore:
+        """To connect. Raft names the node, and so does not wait behind calls made for clients."""
+        return self._turns.setdefault((address, node_id), asyncio.Semaphore(OPENING_MAX))
 
     def forget(self, address: str) -> None:
         """It may be another one by now."""

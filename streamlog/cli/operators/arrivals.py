@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.operators.waiting import wait_until
+from streamlog.cli.operators.waiting import UNSEEN, advised, wait_until
 from streamlog.cli.output import counted
 
 if TYPE_CHECKING:
@@ -31,7 +31,8 @@ async def arrived(
     admin: Admin, wanted: Sequence[PartitionAssignment], timeout_s: float | None
 ) -> None:
     """Return when partitions are where they shall live. Raises CommandFailed, ClientError."""
-    await wait_until(Arrival(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
+    with advised(PERMISSION_DENIED=UNSEEN):
+        await wait_until(Arrival(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
 
 
 class Arrival:

@@ -11,7 +11,7 @@ from streamlog.cli.confirm import confirm
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.operators import restart_check
 from streamlog.cli.operators.arrivals import WATCH, Emptying, node_of
-from streamlog.cli.operators.waiting import advised, wait_until
+from streamlog.cli.operators.waiting import UNSEEN, advised, wait_until
 from streamlog.cli.options import (
     ID_MAX,
     DryRun,
@@ -146,11 +146,12 @@ async def maintenance(
         await admin.begin_maintenance(node, force=force, validate_only=dry_run)
     text = f"node {node} {'could be' if dry_run else 'is'} in maintenance"
     if wait and not dry_run:
-        await wait_until(
-            lambda: _leads_still(admin, node),
-            timeout_s=timeout,
-            afterwards="what it leads when it stops is led by others after an election",
-        )
+        with advised(PERMISSION_DENIED=UNSEEN):
+            await wait_until(
+                lambda: _leads_still(admin, node),
+                timeout_s=timeout,
+                afterwards="what it leads when it stops is led by others after an election",
+            )
         if not force:
             await wait_until(
                 lambda: check_stop(admin, node), timeout_s=timeout, afterwards="ask again"

@@ -20,6 +20,8 @@ FIRST_POLL_S: Final = 0.02
 """What is done at once is seen at once; the pauses double."""
 UNANSWERED_S: Final = 60.0
 """Without an answer for so long, a wait ends; leaders change in less."""
+UNSEEN: Final = "the change is made, but can not be waited for without that right; see --no-wait"
+"""Not a success: scripts stop nodes once a wait has ended well."""
 
 Look = Callable[[], Awaitable[str | None]]
 """What is still to be done, for people; None: nothing."""

@@ -66,6 +66,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
         grpc_transport, "CHANNEL_OPTIONS", (*grpc_transport.CHANNEL_OPTIONS, patient)
     )
     monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
 
 

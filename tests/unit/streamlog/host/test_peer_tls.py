@@ -29,7 +29,7 @@ from streamlog.cluster import calls
 from streamlog.host import peer_acceptor, peer_client, peer_server, peer_trust
 from streamlog.host.grpc_client import ask
 from streamlog.host.network import NodeAndClientListener, NodeNetwork
-from streamlog.host.peer_endpoints import ENDPOINT, SERVICE
+from streamlog.host.peer_endpoints import ENDPOINT, OPENING_MAX, SERVICE
 from streamlog.host.peer_frames import SERVER_PREFACE, client_preface
 from streamlog.model.settings.node import NodeConfig
 
@@ -165,6 +165,7 @@ async def world(
     options = (("grpc.min_reconnect_backoff_ms", PATIENCE_MS), *grpc_transport.CHANNEL_OPTIONS)
     monkeypatch.setattr(grpc_transport, "CHANNEL_OPTIONS", options)
     monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_trust, "LOG_WINDOW_S", 10 * PATIENCE_S)
     caplog.set_level(logging.INFO, "streamlog.host")
@@ -360,6 +361,15 @@ async def test_stalled_handshakes_give_way_to_nodes(
     assert await lives(stream)
     assert not slow.at_eof()
     assert world.reasons() == ["too many handshakes are under way"]
+
+
+async def test_a_burst_of_calls_takes_turns(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As when many producers start: a node does not crowd its own handshakes out."""
+    monkeypatch.setattr(peer_acceptor, "HANDSHAKES_PER_ADDRESS_MAX", 3 * OPENING_MAX)
+    caller, called = await world.node(1), await world.node(2)
+    await caller.call(called)
+    await asyncio.gather(*(caller.call(called) for _ in range(80)))
+    assert world.reasons() == []
 
 
 async def test_refusals_do_not_fill_the_log(world: World) -> None:

@@ -118,7 +118,10 @@ def _is_removed(node: Node, node_id: int) -> bool:
 
 def _warn_if_open(config: NodeConfig) -> None:
     if missing := missing_to_be_closed(config):
-        note = "whoever reaches this node may read and change everything; `streamlog cluster status` names the next step"
+        note = (
+            "whoever reaches this node may read and change everything;"
+            " `streamlog cluster status` names the next step"
+        )
         _LOG.warning("node_is_open", extra={"lacks": ", ".join(missing), "note": note})
 
 

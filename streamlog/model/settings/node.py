@@ -412,6 +412,10 @@ class NodeConfig:
                 f" ({self.heartbeat_interval_ms})",
             )
 
+    def __getitem__(self, key: str) -> Any:
+        """The value of a setting."""
+        return getattr(self, field_of(key))
+
     def _check_addresses(self) -> None:
         """Refuse what can not be bound or reached; fill in what was left out."""
         if self.peer_port and self.bind.endswith(f":{self.peer_port}"):

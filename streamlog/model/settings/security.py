@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
 from streamlog.model.settings.address import (
@@ -10,13 +10,11 @@ from streamlog.model.settings.address import (
     GRPC,
     GRPC_MTLS,
     GRPC_TLS,
+    ListenerConfig,
     host_of,
     is_loopback,
 )
-from streamlog.model.settings.setting import field_of, refusal
-
-if TYPE_CHECKING:
-    from streamlog.model.settings.node import NodeConfig
+from streamlog.model.settings.setting import refusal
 
 CERTS_DIR_FILES: Final = {
     "peer.cert.file": "peer.crt",
@@ -46,55 +44,66 @@ _PROTOCOL_NEEDS: Final = {
 }
 
 
-def implied(config: NodeConfig) -> dict[str, str]:
+class Settings(Protocol):
+    """A `NodeConfig`, also while it is being made."""
+
+    @property
+    def client_listeners(self) -> tuple[ListenerConfig, ...]: ...
+
+    def __getitem__(self, key: str) -> Any: ...
+
+
+def implied(config: Settings) -> dict[str, str]:
     """By key: the files that certs.dir stands for, and what each `auto` comes to."""
-    values = {key: getattr(config, field_of(key)) for key in CERTS_DIR_FILES}
-    if config.certs_dir:
+    values = {key: config[key] for key in CERTS_DIR_FILES}
+    if directory := config["certs.dir"]:
         for key, name in CERTS_DIR_FILES.items():
-            values[key] = values[key] or f"{config.certs_dir.rstrip('/')}/{name}"
-    if config.peer_tls == "auto":
+            values[key] = values[key] or f"{directory.rstrip('/')}/{name}"
+    if config["peer.tls"] == "auto":
         values["peer.tls"] = "required" if values["peer.cert.file"] else "off"
-    if config.bind_protocol == "auto":
+    if config["bind.protocol"] == "auto":
         values["bind.protocol"] = GRPC_TLS if values["tls.cert.file"] else GRPC
-    if config.authentication == "auto":
+    if config["authentication"] == "auto":
         closed = (
-            config.admin_password_file
-            or config.oidc_issuer
-            or values.get("bind.protocol", config.bind_protocol) != GRPC
-            or any(each.protocol == GRPC_MTLS for each in config.listeners)
+            config["admin.password.file"]
+            or config["oidc.issuer"]
+            or values.get("bind.protocol", config["bind.protocol"]) != GRPC
+            or any(each.protocol == GRPC_MTLS for each in config["listeners"])
         )
         values["authentication"] = "required" if closed else "off"
     return values
 
 
-def check_security(config: NodeConfig) -> None:
+def check_security(config: Settings) -> None:
     """Raises StreamlogError(INVALID_CONFIG) for what lacks its other half, or is open to the world."""
     for key, needed in _NEEDS.items():
-        if value := getattr(config, field_of(key)):
+        if value := config[key]:
             _require(config, key, value, needed)
-    if config.peer_tls != "off":
-        _require(config, "peer.tls", config.peer_tls, _PEER_FILES)
-    _require(config, "bind.protocol", config.bind_protocol, _PROTOCOL_NEEDS[config.bind_protocol])
-    for each in config.listeners:
+    if config["peer.tls"] != "off":
+        _require(config, "peer.tls", config["peer.tls"], _PEER_FILES)
+    _require(
+        config, "bind.protocol", config["bind.protocol"], _PROTOCOL_NEEDS[config["bind.protocol"]]
+    )
+    for each in config["listeners"]:
         _require(config, "listeners", each, _PROTOCOL_NEEDS[each.protocol])
-    for key, url in (("oidc.issuer", config.oidc_issuer), ("oidc.jwks.url", config.oidc_jwks_url)):
-        if url and not is_protected_url(url):
+    for key in ("oidc.issuer", "oidc.jwks.url"):
+        if (url := config[key]) and not is_protected_url(url):
             raise refusal(key, url, "an https:// URL, or http:// with a loopback host")
-    if not config.oidc_user_claim:
+    if not config["oidc.user.claim"]:
         raise refusal("oidc.user.claim", "", "the name of a claim, such as sub or email")
-    if not config.insecure:
+    if not config["insecure"]:
         _check_exposure(config)
 
 
-def missing_to_be_closed(config: NodeConfig) -> list[str]:
+def missing_to_be_closed(config: Settings) -> list[str]:
     """The settings that the node lacks to let nobody in; empty: it is closed. Clear text on
     loopback does not count: it stays on the machine, and its callers log in as all do."""
-    missing = [] if config.peer_tls == "required" else ["peer.tls = required"]
+    missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
     for each in config.client_listeners:
         if each.protocol == GRPC and not is_loopback(host_of(each.bind)):
             named = f"{GRPC_TLS} on the listener {each.name}"
             missing.append(f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS else named)
-    if config.authentication != "required":
+    if config["authentication"] != "required":
         missing.append("authentication = required")
     return missing
 
@@ -111,13 +120,13 @@ def is_protected_url(url: str) -> bool:
     return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(host))
 
 
-def _require(config: NodeConfig, key: str, value: object, needed: tuple[str, ...]) -> None:
-    if missing := [each for each in needed if not getattr(config, field_of(each))]:
+def _require(config: Settings, key: str, value: object, needed: tuple[str, ...]) -> None:
+    if missing := [each for each in needed if not config[each]]:
         instead = " (certs.dir names all files at once)" if missing[0] in CERTS_DIR_FILES else ""
         raise refusal(key, value, f"only together with {' and '.join(missing)}{instead}")
 
 
-def _check_exposure(config: NodeConfig) -> None:
+def _check_exposure(config: Settings) -> None:
     loopback = "a loopback address (127.0.0.0/8, ::1, localhost)"
     missing = missing_to_be_closed(config)
     for each in config.client_listeners:
@@ -128,7 +137,7 @@ def _check_exposure(config: NodeConfig) -> None:
                 f"{loopback} while the node lacks {', '.join(missing)}. Close it (`streamlog certs"
                 " init`, then certs.dir and admin.password.file), or set insecure to allow any other",
             )
-    exposed = config.operations_bind and not is_loopback(host_of(config.operations_bind))
-    if exposed and not (config.operations_tls or config.operations_insecure):
+    exposed = config["operations.bind"] and not is_loopback(host_of(config["operations.bind"]))
+    if exposed and not (config["operations.tls"] or config["operations.insecure"]):
         allowed = f"{loopback}, unless operations.tls or operations.insecure is set"
-        raise refusal("operations.bind", config.operations_bind, allowed)
+        raise refusal("operations.bind", config["operations.bind"], allowed)

@@ -275,10 +275,13 @@ def _certificates(key: str, path: str) -> list[x509.Certificate]:
         return []
     content = read_file(key, path)
     try:
-        return x509.load_pem_x509_certificates(content)
-    except (ValueError, x509.InvalidVersion) as error:
+        found = x509.load_pem_x509_certificates(content)
+        for each in found:
+            _ = each.subject, each.issuer, _validity_ms(each)  # they are parsed when first used
+    except (ValueError, TypeError, KeyError, x509.InvalidVersion) as error:
         swapped = ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
         raise unusable(key, path, f"is not a certificate in PEM{swapped}") from error
+    return found
 
 
 def _uris(certificate: x509.Certificate) -> list[str]:
@@ -286,7 +289,12 @@ def _uris(certificate: x509.Certificate) -> list[str]:
 
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except (
+        x509.ExtensionNotFound,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+        ValueError,
+    ):
         return []
     return names.value.get_values_for_type(x509.UniformResourceIdentifier)
 

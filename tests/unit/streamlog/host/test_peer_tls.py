@@ -364,7 +364,7 @@ async def test_stalled_handshakes_give_way_to_nodes(
 
 
 async def test_a_burst_of_calls_takes_turns(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As when many producers start: a node does not crowd its own handshakes out."""
+    """As when many subscribers start: a node does not crowd its own handshakes out."""
     monkeypatch.setattr(peer_acceptor, "HANDSHAKES_PER_ADDRESS_MAX", 3 * OPENING_MAX)
     caller, called = await world.node(1), await world.node(2)
     await caller.call(called)
@@ -381,7 +381,7 @@ async def test_refusals_do_not_fill_the_log(world: World) -> None:
 
 
 async def test_a_stream_too_many_is_told_so(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The connection is closed right after its handshake."""
+    """Both ends close at once: uvloop reports an error for an abort during the shutdown of TLS."""
     monkeypatch.setattr(peer_server, "STREAMS_MAX", 0)
     with pytest.raises(CallFailed) as caught:
         await (await world.node(1)).call(await world.node(2))
@@ -389,7 +389,7 @@ async def test_a_stream_too_many_is_told_so(world: World, monkeypatch: pytest.Mo
 
 
 async def test_connections_that_end_in_order_leave_nothing(world: World) -> None:
-    """No error of the loop either, which uvloop has for an abort during the shutdown of TLS."""
+    """Neither end keeps what it knew of their certificates."""
     caller, called = await world.node(1), await world.node(2)
     for _ in range(5):
         stream = await caller.stream_to(called)

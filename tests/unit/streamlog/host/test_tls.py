@@ -6,6 +6,8 @@ import asyncio
 import codecs
 import logging
 import os
+import ssl
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
@@ -97,6 +99,19 @@ def test_a_certificate_that_others_would_refuse(config: NodeConfig, tmp_path: Pa
         pair = authority.issue(ca, "n", usages, node_id=1, validity=timedelta(days=days))
         directory.write_pair(Path("peer"), pair)
         assert words in refusal(config)
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_a_damaged_certificate_in_a_bundle(config: NodeConfig) -> None:
+    """It is refused or not used. Any other exception would end the reloads for good."""
+    good = Path("peer-ca.crt").read_text()
+    whole = ssl.PEM_cert_to_DER_cert(good)
+    tag = whole.rindex(b"streamlog peer CA") - 2  # of the subject
+    for kind in range(32):
+        damaged = whole[:tag] + bytes([kind, whole[tag + 1], 0xFF]) + whole[tag + 3 :]
+        Path("peer-ca.crt").write_text(good + ssl.DER_cert_to_PEM_cert(damaged))
+        with suppress(StreamlogError):
+            tls.load_peer_tls(config)
 
 
 def test_files_that_went_through_windows(config: NodeConfig) -> None:

@@ -22,10 +22,12 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from replication.types import shared_replica
+
 FAILURES_MAX: Final = 5
 """A run ends after so many."""
 GROWTH_BLOCKS_MAX: Final = 50_000
-"""Of Python's allocator, about one for each object; bounded caches fill within it."""
+"""Of Python's allocator, about one for each object; small caches fill within it."""
 GROWTH_MIB_MAX: Final = 64
 _ADDRESS_SPACE_BYTES: Final = 4 << 30
 _LOOK_S: Final = 0.2
@@ -142,6 +144,7 @@ def _feed(target: Target, seeds: range, until: float, progress: _Progress) -> No
 
 def _retained() -> tuple[int, int]:
     """Allocated blocks and resident MiB, without garbage and what glibc keeps for reuse."""
+    shared_replica.cache_clear()  # It has a bound, but one above what counts as a leak.
     gc.collect()
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)

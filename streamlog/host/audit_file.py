@@ -75,8 +75,10 @@ class AuditFile:
     def _warn(self, reason: str) -> None:
         if time.monotonic() - self._warned_s >= WARNING_INTERVAL_S:
             self._warned_s = time.monotonic()
-            values = {"file": str(self._path), "dropped": self._dropped, "reason": reason}
-            _LOG.error("audit_events_dropped", extra=values)
+            _LOG.error(
+                "audit_events_dropped",
+                extra={"file": str(self._path), "dropped": self._dropped, "reason": reason},
+            )
 
     def _run(self) -> None:
         while not self._closing.wait(WRITE_INTERVAL_S):

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import jwt
 
-from streamlog.access.ports import Claims, TokenRefused
+from streamlog.access.ports import Claims, TokenExpired, TokenRefused
 from streamlog.model.settings.node import NodeConfig
 
 ALGORITHMS: Final = {
@@ -101,7 +101,7 @@ class JwtVerifier:
         claims = self._signed_claims(token, key)
         expires_at_ms = _time_ms(claims, "exp") + LEEWAY_MS
         if now_ms >= expires_at_ms:
-            raise TokenRefused("the token has expired")
+            raise TokenExpired("the token has expired")
         if now_ms < max(_time_ms(claims, "nbf"), _time_ms(claims, "iat")) - LEEWAY_MS:
             raise TokenRefused("the token is not valid yet: compare the clocks")
         user = _user(claims, self._config.oidc_user_claim)
@@ -187,4 +187,5 @@ def _roles(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
     roles = found if isinstance(found, list) else [found]
     if not all(isinstance(role, str) for role in roles):
         raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
-    return tuple(roles)
+    # No ACL names the others, and a lone surrogate among them would not go into a response.
+    return tuple(filter(str.isprintable, roles))

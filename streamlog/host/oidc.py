@@ -114,8 +114,10 @@ class OidcProvider:
         if time.monotonic() - self._fetched_s >= KEEP_S:
             self._verifier.trust({})
         self._failure = f"{url:.300}: {reason:.300}"
-        values = {"reason": self._failure, "last_keys_kept": bool(self._verifier.keys)}
-        _LOG.warning("oidc_keys_unavailable", extra=values)
+        _LOG.warning(
+            "oidc_keys_unavailable",
+            extra={"reason": self._failure, "last_keys_kept": bool(self._verifier.keys)},
+        )
 
     def _tls(self) -> ssl.SSLContext:
         """Made for each fetch, so that a renewed CA is used."""

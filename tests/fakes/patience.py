@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
 from typing import Final
 
 from streamlog.client import CallPolicy
@@ -14,3 +16,10 @@ PATIENT: Final = CallPolicy(
 )
 """A change that is not answered in time may have been made, and is not tried again by itself. So
 its time is longer than that which a node itself takes to find the leader of the metadata."""
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Wait for it. Raises TimeoutError after PATIENCE_S."""
+    async with asyncio.timeout(PATIENCE_S):
+        while not condition():
+            await asyncio.sleep(0.01)

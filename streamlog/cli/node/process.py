@@ -27,6 +27,7 @@ from streamlog.host.process import (
     supervisor_listens,
     tell_supervisor,
 )
+from streamlog.host.secret_file import unusable
 from streamlog.host.tls import Certificates
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
@@ -77,6 +78,7 @@ async def _serve(
 ) -> None:
     disk = RealDisk(data_directory)
     try:
+        _check_audit_file(config.audit_file, data_directory)
         network = NodeNetwork(
             config,
             message_bytes_max=max(MESSAGE_BYTES_MAX, config.message_bytes),
@@ -109,6 +111,13 @@ async def _serve(
         raise NodeEnded(f"a defect of the node, see its log: {error!r}") from error
     finally:
         await disk.close()
+
+
+def _check_audit_file(path: str, data_directory: Path) -> None:
+    """Before it is made: with it a new data directory would not be blank."""
+    if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
+        why = f"lies in the data directory {data_directory}; choose a place outside of it"
+        raise unusable("audit.file", path, why)
 
 
 def _is_removed(node: Node, node_id: int) -> bool:

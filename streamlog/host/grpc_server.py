@@ -2,6 +2,9 @@
 
 What a handler raises decides the status: CallFailed is passed on with its details, anything else
 is a defect, logged here and told to the client as INTERNAL without a word of the traceback.
+
+Where callers must log in, `Service.admit` is asked before a message of the call is read. To gRPC unary
+methods are streams there, since it would gather their request first.
 """
 
 from __future__ import annotations
@@ -25,11 +28,13 @@ from replication.ports import (
     CallFailed,
     Principal,
     PrincipalKind,
+    ServerStream,
     Service,
     StatusCode,
-    StreamHandler,
     UnaryHandler,
 )
+from streamlog.host.accepted_sockets import AcceptedSockets
+from streamlog.host.connection_limits import ConnectionLimits
 from streamlog.host.grpc_options import (
     CALLS_MAX,
     CONNECTIONS_MAX,
@@ -56,13 +61,16 @@ AUTHORIZATION = "authorization"
 _LIBRARY = "grpc-"
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 _Context = grpc.aio.ServicerContext[bytes, bytes]
+_Handler = Callable[[ServerStream], Awaitable[bytes | None]]
+"""Returns the response of a unary method; None of a stream."""
 
 
 class GrpcListener:
     """`replication.ports.Listener`."""
 
-    def __init__(self, server: grpc.aio.Server, address: str) -> None:
+    def __init__(self, server: grpc.aio.Server, address: str, limiting: asyncio.Task[None]) -> None:
         self._server = server
+        self._limiting = limiting
         self._address = address
 
     @property
@@ -70,7 +78,9 @@ class GrpcListener:
         return self._address
 
     async def close(self, grace_ms: float) -> None:
+        self._limiting.cancel()
         await self._server.stop(grace_ms / 1000)
+        await asyncio.wait([self._limiting])
 
 
 class _ServerStream:
@@ -112,16 +122,25 @@ async def listen(
     Raises:
         OSError: with the errno of the bind and the address; EADDRINUSE when the port is taken.
     """
-    del connections_per_address
     mutual = protocol == GRPC_MTLS
     credentials = None if protocol == GRPC else _credentials(tls, mutual=mutual)
     host, port = split_address(address)
-    await _probe(address, host, port)
+    hosts = await _probe(address, host, port)
     server = grpc.aio.server(
         options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
         maximum_concurrent_rpcs=CALLS_MAX,
     )
-    server.add_generic_rpc_handlers([_handlers(service, name, mutual) for service in services])
+    logins = any(service.admit for service in services)
+    limits = ConnectionLimits(
+        name,
+        logins=logins,
+        connections_max=connections_max,
+        per_address=connections_per_address,
+        spared_ms=handshake_timeout_ms,
+    )
+    server.add_generic_rpc_handlers(
+        [_handlers(service, name, mutual, limits if logins else None) for service in services]
+    )
     try:
         if credentials is None:
             bound = server.add_insecure_port(address)
@@ -130,7 +149,8 @@ async def listen(
     except RuntimeError as error:
         raise OSError(errno.EADDRINUSE, "the address can not be bound", address) from error
     await server.start()
-    return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}")
+    limiting = asyncio.ensure_future(limits.enforce(AcceptedSockets(hosts, bound)))
+    return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
 
 
 def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc.ServerCredentials:
@@ -159,8 +179,9 @@ def split_address(address: str) -> tuple[str, int]:
     return parts
 
 
-async def _probe(address: str, host: str, port: int) -> None:
-    """Bind and close, for the reason: gRPC itself says only that it could not."""
+async def _probe(address: str, host: str, port: int) -> list[str]:
+    """Bind and close, for the reason: gRPC itself says only that it could not. Returns the IP
+    addresses."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -173,17 +194,54 @@ async def _probe(address: str, host: str, port: int) -> None:
         raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
     except OSError as error:
         raise OSError(error.errno, error.strerror, address) from error
+    # To gRPC localhost is ::1, too, whatever the system says.
+    return [str(target[0]) for *_, target in found] + (["::1"] if host == "localhost" else [])
 
 
-def _handlers(service: Service, listener: str, mutual: bool) -> grpc.GenericRpcHandler:
+def _handlers(
+    service: Service, listener: str, mutual: bool, limits: ConnectionLimits | None
+) -> grpc.GenericRpcHandler:
+    """`limits`: where callers must log in."""
+
+    def admitted(handler: _Handler) -> _Handler:
+        return handler if limits is None else partial(_admitted, service, limits, handler)
+
     methods: dict[str, Any] = {}
-    for name, unary in service.unary.items():
+    for name in (*service.unary, *service.streams):
         call_of = partial(_call_of, f"/{service.name}/{name}", listener, mutual)
-        methods[name] = grpc.unary_unary_rpc_method_handler(_unary(call_of, unary))
-    for name, stream in service.streams.items():
-        call_of = partial(_call_of, f"/{service.name}/{name}", listener, mutual)
-        methods[name] = grpc.stream_stream_rpc_method_handler(_stream(call_of, stream))
+        if name in service.streams:
+            stream = _stream(call_of, admitted(service.streams[name]))
+            methods[name] = grpc.stream_stream_rpc_method_handler(stream)
+        elif limits is not None:
+            stream = _stream(call_of, admitted(partial(answer_of, service.unary[name])))
+            methods[name] = grpc.stream_unary_rpc_method_handler(stream)
+        else:
+            unary = _unary(call_of, service.unary[name])
+            methods[name] = grpc.unary_unary_rpc_method_handler(unary)
     return grpc.method_handlers_generic_handler(service.name, methods)
+
+
+async def _admitted(
+    service: Service, limits: ConnectionLimits, handler: _Handler, stream: ServerStream
+) -> bytes | None:
+    """A service without `admit` is for anybody."""
+    caller = limits.caller(stream.call.peer)
+    if not caller.authenticated:
+        with limits.anonymous_call(caller):
+            if service.admit is None or not await service.admit(stream.call):
+                return await handler(stream)
+        caller.authenticated = True
+    elif service.admit is not None:
+        await service.admit(stream.call)
+    return await handler(stream)
+
+
+async def answer_of(handler: UnaryHandler, stream: ServerStream) -> bytes:
+    """To a unary call that comes as a stream."""
+    request = await stream.receive()
+    if request is None:
+        raise CallFailed(StatusCode.INVALID_ARGUMENT, "the call ended without its request")
+    return await handler(stream.call, request)
 
 
 def _unary(
@@ -203,18 +261,18 @@ def _unary(
 
 
 def _stream(
-    call_of: Callable[[_Context], Call], handler: StreamHandler
-) -> Callable[[Any, _Context], Awaitable[None]]:
-    async def call(_requests: object, context: _Context) -> None:
+    call_of: Callable[[_Context], Call], handler: _Handler
+) -> Callable[[Any, _Context], Awaitable[bytes | None]]:
+    async def call(_requests: object, context: _Context) -> bytes | None:
         stream = _ServerStream(call_of(context), context)
         try:
-            await handler(stream)
-            return
+            return await handler(stream)
         except CallFailed as failure:
-            answer = failure
+            # gRPC keeps this frame in a cycle; by its traceback the failure would keep the requests.
+            answer = CallFailed(failure.code, failure.message, failure.details)
         except Exception as error:
             answer = _defect(stream.call, error)
-        await _end(context, answer)
+        return await _end(context, answer)
 
     return call
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import re
+import resource
 import secrets
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,6 +25,9 @@ async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
     Raises:
         StreamlogError: INVALID_CONFIG, with the setting and what is wrong with its file.
     """
+    secret_files = (config.admin_password_file, config.peer_key_file, config.tls_key_file)
+    if config.authentication != "off" or any(secret_files):
+        _forbid_core_dumps()
     ports = AccessPorts()
     async with AsyncExitStack() as stack:
         if config.admin_password_file:
@@ -41,6 +45,14 @@ async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
             stack.callback(fetching.cancel)
             ports = replace(ports, verify_jwt=provider.verify)
         yield ports
+
+
+def _forbid_core_dumps() -> None:
+    """Linux ignores the limit where dumps go to a program; the filter leaves the memory out of those.
+    PR_SET_DUMPABLE would lock profilers out, too."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(OSError):
+        Path("/proc/self/coredump_filter").write_bytes(b"0")
 
 
 def _credentials(path: str) -> tuple[ScramCredential, ...]:

@@ -21,6 +21,7 @@ import json
 import logging
 import socket
 import socketserver
+import ssl
 import threading
 import time
 from collections.abc import Awaitable, Callable
@@ -29,8 +30,9 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any, Final, Protocol
 
+from streamlog.host.peer_trust import LogLimit
 from streamlog.host.process import OUT_OF_DESCRIPTORS
-from streamlog.host.tls import ListenerTls
+from streamlog.host.tls import ListenerTls, reason_of
 
 CONNECTIONS_MAX: Final = 16
 REQUEST_BYTES_MAX: Final = 8 * 1024
@@ -120,6 +122,7 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         self.ask, self.loop = ask, asyncio.get_running_loop()
         self._tls, self._handshake_timeout_ms = tls, handshake_timeout_ms
+        self._log_limit = LogLimit()
         self._free = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _Handler)
 
@@ -155,7 +158,16 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
     def finish_request(self, request: Any, client_address: Any) -> None:
         if self._tls is not None:
             request.settimeout(self._handshake_timeout_ms / 1_000)
-            request = self._tls().context.wrap_socket(request, server_side=True)
+            try:
+                request = self._tls().context.wrap_socket(request, server_side=True)
+            except ssl.SSLEOFError:
+                return  # A probe that only connects.
+            except (ssl.SSLError, TimeoutError) as error:
+                if self._log_limit.allows(peer := client_address[0], reason := reason_of(error)):
+                    _LOG.warning(
+                        "operations_handshake_failed", extra={"peer": peer, "reason": reason}
+                    )
+                return
         try:
             super().finish_request(request, client_address)
         finally:

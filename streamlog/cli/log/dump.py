@@ -7,10 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import typer
+from google.protobuf.message import DecodeError, Message
 
+from replication.types import METADATA_GROUP
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.log.segment_batches import DamagedSegment, SegmentBatches
 from streamlog.cli.records.printer import text_of
+from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
 from streamlog.model.batch import BatchHeader
 from streamlog.model.record_set import MalformedPayload, decode_payload, new_decompressor
 
@@ -64,7 +67,9 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
                     header.base_sequence,
                 ]
             if records and not header.control:
-                line["values"] = _values(header, batch.payload)
+                line["values"] = _values(
+                    header, batch.payload, info.identity.group_id == METADATA_GROUP
+                )
             typer.echo(json.dumps({"file": str(path)} | line) if as_json else _text(line))
     except DamagedSegment as error:
         raise CommandFailed(f"{path}: {error}") from error
@@ -74,13 +79,15 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
         raise CommandFailed(f"{path}: {error.strerror}") from error
 
 
-def _values(header: BatchHeader, payload: bytes) -> list[dict[str, Any]]:
+def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:
     """The records of a batch, as JSON has them. Raises DamagedSegment."""
     try:
         decoded = decode_payload(
             payload, header.codec, header.uncompressed_bytes, new_decompressor()
         )
-    except MalformedPayload as error:
+        for record in decoded.records if is_metadata else ():
+            record.value = _without_secrets(record.value)
+    except (MalformedPayload, DecodeError) as error:
         raise DamagedSegment(str(error)) from error
     return [
         {
@@ -90,6 +97,26 @@ def _values(header: BatchHeader, payload: bytes) -> list[dict[str, Any]]:
         }
         for record in decoded.records
     ]
+
+
+def _without_secrets(value: bytes) -> bytes:
+    """A record of the metadata. Dumps end up in tickets, and SCRAM keys let passwords be guessed."""
+    record = MetadataRecord.FromString(value)
+    if not record.HasField("access_changed"):
+        return value
+    record.DiscardUnknownFields()
+    _clear_bytes(record)
+    return record.SerializeToString()
+
+
+def _clear_bytes(message: Message) -> None:
+    """Every secret is a field of bytes."""
+    for field, content in message.ListFields():
+        if field.type == field.TYPE_BYTES:
+            message.ClearField(field.name)
+        elif field.type == field.TYPE_MESSAGE:
+            for part in [content] if isinstance(content, Message) else content:
+                _clear_bytes(part)
 
 
 def _text(line: dict[str, Any]) -> str:

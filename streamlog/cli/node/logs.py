@@ -4,6 +4,9 @@ Node code uses the standard library's logging with an event's name as the messag
 in `extra`. Here they are made JSON, or readable text, on a thread of their own; when that thread
 falls behind by EVENTS_WAITING_MAX events, further ones are counted and dropped, since a terminal
 that nobody reads must not stop a node.
+
+No code logs a secret on purpose. Against a slip, values are redacted by their names, and tokens and
+private keys by their shape, also in tracebacks.
 """
 
 from __future__ import annotations
@@ -11,11 +14,15 @@ from __future__ import annotations
 import json
 import logging
 import queue
+import re
 import sys
-from contextlib import suppress
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from logging.handlers import QueueHandler, QueueListener
 from typing import Any, Final
+
+from streamlog.host.grpc_log import handshake_failures_logged
 
 EVENTS_WAITING_MAX = 10_000
 STOP_TIMEOUT_SECONDS = 5.0
@@ -23,6 +30,16 @@ _NOT_VALUES: Final = frozenset({*vars(logging.makeLogRecord({})), "message", "as
 """Attributes of a log record that did not come from `extra`."""
 _COLORS: Final = {"debug": 32, "info": 32, "warning": 33, "error": 31, "critical": 31}
 """Of a terminal, by level."""
+REDACTED: Final = "[redacted]"
+_SECRET_NAME = re.compile(
+    r"(password|secret|token|token.hash|authorization|credentials?|jwt|salt"
+    r"|(api|private|stored|server|session|decoy).key)$",
+    re.IGNORECASE,
+)
+_SECRET_TEXT = re.compile(
+    r"slk_[0-9a-f]{16}_\w+|sls_SCRAM[\w.:@-]+|(?<![\w-])eyJ[\w-]+\.[\w-]+\.[\w-]*"
+    r"|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
+)
 
 
 class _DroppingHandler(QueueHandler):
@@ -61,37 +78,59 @@ class EventFormatter(logging.Formatter):
         self._node_id, self._as_json, self._colored = node_id, as_json, colored
 
     def format(self, record: logging.LogRecord) -> str:
-        event, level = record.getMessage(), record.levelname.lower()
+        event, level = _redacted(record.getMessage()), record.levelname.lower()
         values = {name: value for name, value in vars(record).items() if name not in _NOT_VALUES}
+        values = _redacted(values)
         time = datetime.fromtimestamp(record.created, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         failure = record.exc_info if record.exc_info and record.exc_info[0] else None
         if self._as_json:
             content = {"event": event, "level": level, "logger": record.name, **values}
             content |= {"timestamp": time, "node": self._node_id}
             if failure is not None:
-                content["exception"] = self.formatException(failure)
-            return json.dumps(content, default=str)
+                content["exception"] = _redacted(self.formatException(failure))
+            return json.dumps(content, default=lambda value: _redacted(str(value)))
         told = sorted({**values, "node": self._node_id}.items())
         color = bold = plain = ""
         if self._colored:
             color, bold, plain = f"\x1b[{_COLORS.get(level, 0)}m", "\x1b[1m", "\x1b[0m"
         line = f"{time} [{color}{level:<9}{plain}] {bold}{event:<30}{plain} [{record.name}] "
         line += " ".join(f"{name}={_text(value)}" for name, value in told)
-        return line if failure is None else f"{line}\n{self.formatException(failure)}"
+        text = line if failure is None else f"{line}\n{self.formatException(failure)}"
+        return _SECRET_TEXT.sub(REDACTED, text)
+
+
+def _redacted(value: Any) -> Any:
+    match value:
+        case str():
+            return _SECRET_TEXT.sub(REDACTED, value)
+        case Mapping():
+            return {
+                name: REDACTED if _SECRET_NAME.search(str(name)) else _redacted(part)
+                for name, part in value.items()
+            }
+        case list():
+            return list(map(_redacted, value))
+        case tuple():
+            return tuple(map(_redacted, value))
+        case _:
+            return value
 
 
 def _text(value: object) -> str:
     """In quotes where it would not be one word."""
-    plain = isinstance(value, str) and not set(value) & set(" \t=\r\n\"'")
+    plain = isinstance(value, str) and value.isprintable() and not set(value) & set(" =\"'")
     return str(value) if plain else repr(value)
 
 
 class Logs:
     """Logging that was set up; `close` writes what is waiting."""
 
-    def __init__(self, format_: str, level: str, node_id: int) -> None:
+    def __init__(self, format_: str, level: str, node_id: int, *, tls: bool = False) -> None:
         """Send every logger's events of at least this level ("debug" to "error") to standard
-        error, as "text" or "json"."""
+        error, as "text" or "json". `tls`: the node has listeners at which handshakes can fail."""
+        self._of_grpc = ExitStack()
+        if tls:
+            self._of_grpc.enter_context(handshake_failures_logged())
         output = logging.StreamHandler(sys.stderr)
         output.setFormatter(
             EventFormatter(node_id, as_json=format_ == "json", colored=sys.stderr.isatty())
@@ -106,6 +145,7 @@ class Logs:
 
     def close(self) -> None:
         """Write what is waiting, and stop."""
+        self._of_grpc.close()
         root = logging.getLogger()
         if self._handler.dropped:
             logging.getLogger(__name__).warning(

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from streamlog.cli.node import logs
-from streamlog.cli.node.logs import Logs
+from streamlog.cli.node.logs import EventFormatter, Logs
 
 
 @pytest.fixture(autouse=True)
@@ -80,3 +80,21 @@ def test_nobody_waits_for_the_terminal(
     written._listener.start()
     written.close()
     assert capsys.readouterr().err.count('"event": "event"') >= 10
+
+
+@pytest.mark.parametrize("as_json", [True, False])
+def test_secrets_are_redacted_by_name_and_by_shape(as_json: bool) -> None:
+    failure = ValueError("slk_0123456789abcdef_MARKER sls_SCRAM-SHA-256:a:1:MARKER eyJa.b.MARKER")
+    values = {
+        "msg": "slip",
+        "exc_info": (ValueError, failure, None),
+        "error": failure,
+        "session_token": "MARKER",
+        "calls": [{"Authorization": b"MARKER", "admin.password.file": "/kept"}],
+        "pem": "-----BEGIN PRIVATE KEY-----\nMARKER\n-----END PRIVATE KEY-----",
+        "user": "\x1b[2J",
+    }
+    line = EventFormatter(1, as_json=as_json).format(logging.makeLogRecord(values))
+    assert "MARKER" not in line
+    assert "\x1b" not in line
+    assert "/kept" in line

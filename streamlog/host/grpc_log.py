@@ -1,0 +1,75 @@
+"""Brings the TLS handshakes that fail at gRPC's listeners into the node's log.
+
+gRPC's core tells of them only on standard error, at its level INFO, without the peer, and a line each
+time. So descriptor 2 becomes a pipe that a thread reads, and `sys.stderr` leads to where that led.
+Other lines can hold a client's text, so they are not passed on as they are: those of gRPC are dropped, as
+they are without this, and of the rest the log gets one now and then.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import logging
+import os
+import re
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr
+from typing import Final
+
+from streamlog.host.peer_trust import LogLimit
+
+VERBOSITY: Final = "GRPC_VERBOSITY"
+STANDARD_ERROR: Final = 2
+LINE_CHARACTERS_MAX: Final = 1 << 16
+STOP_TIMEOUT_S: Final = 1.0
+_OF_GRPC = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
+_HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
+_MEANINGS: Final = {
+    "WRONG_VERSION_NUMBER": "the other side speaks clear text",
+    "HTTP_REQUEST": "the other side speaks clear text",
+    "BAD_PACKET_LENGTH": "the client broke off; it may not trust the CA of tls.cert.file",
+}
+
+_LOG = logging.getLogger(__name__)
+
+
+@contextmanager
+def handshake_failures_logged() -> Iterator[None]:
+    """Enter before gRPC is first used. Who set GRPC_VERBOSITY gets gRPC's own lines instead."""
+    if os.environ.get(VERBOSITY, "NONE") != "NONE":
+        yield
+        return
+    os.environ[VERBOSITY] = "INFO"
+    source, sink = os.pipe()
+    os.set_blocking(sink, False)  # Rather lose a line than stop a thread of gRPC.
+    # Never closed: a crash must find it, since what is in the pipe then is lost.
+    output = os.fdopen(os.dup(STANDARD_ERROR), "w", 1, errors="backslashreplace", closefd=False)
+    faulthandler.enable(output)
+    os.dup2(sink, STANDARD_ERROR)
+    os.close(sink)
+    reader = threading.Thread(target=_read, args=(source,), name="grpc-log", daemon=True)
+    with redirect_stderr(output):
+        reader.start()
+        try:
+            yield
+        finally:
+            os.dup2(output.fileno(), STANDARD_ERROR)
+            reader.join(STOP_TIMEOUT_S)
+
+
+def _read(source: int) -> None:
+    limit = LogLimit()
+    with os.fdopen(source, errors="replace") as lines:
+        while line := lines.readline(LINE_CHARACTERS_MAX):
+            if not _OF_GRPC.match(line):
+                if limit.allows("", ""):
+                    _LOG.warning("native_output", extra={"line": line.strip()[:300]})
+            elif (failed := _HANDSHAKE.search(line)) and limit.allows("", _reason(failed)):
+                _LOG.warning("tls_handshake_failed", extra={"reason": _reason(failed)})
+
+
+def _reason(failed: re.Match[str]) -> str:
+    code, detail = failed.groups()
+    reason = _MEANINGS.get(code, code.lower().replace("_", " "))
+    return f"{reason}: {detail}" if detail and code == "CERTIFICATE_VERIFY_FAILED" else reason

@@ -114,7 +114,7 @@ async def test_bytes_before_a_login_are_bounded(
     await world.listen(host)
     user, probe = world.channel(), world.channel()
     before = await peer(user, LOGIN), await peer(probe)
-    call: Any = world.channel().stream_stream("/s/Drain")(timeout=PATIENCE_S)
+    call: Any = world.channel().stream_stream("/s/Drain")()
     with suppress(grpc.RpcError, asyncio.InvalidStateError):
         for _ in range(5):
             await peer(user, LOGIN, MIB * 5)
@@ -125,16 +125,23 @@ async def test_bytes_before_a_login_are_bounded(
     assert (await peer(user, LOGIN), await peer(probe)) == before
 
 
+@pytest.mark.parametrize(
+    ("share", "growth_bytes"),
+    [(1, 1 << 40), (1e-12, 1 << 20)],
+    ids=["cheap sweeps", "growing memory"],
+)
 async def test_open_anonymous_calls_start_a_sweep_at_once(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: World, monkeypatch: pytest.MonkeyPatch, share: float, growth_bytes: int
 ) -> None:
+    monkeypatch.setattr(connection_limits, "ACTIVE_SHARE", share)
+    monkeypatch.setattr(connection_limits, "GROWTH_BYTES", growth_bytes)
     monkeypatch.setattr(connection_limits, "SWEEP_S", (600, 600))
-    monkeypatch.setattr(connection_limits, "CALL_BYTES", (4 << 20) // 20)
+    monkeypatch.setattr(connection_limits, "CALL_BYTES", 1 << 30)
     await world.listen()
-    await peer(channel := world.channel())
-    calls: list[Any] = [channel.stream_stream("/anybody/Probe")() for _ in range(20)]
-    await until(lambda: all(call.done() for call in calls))
-    assert await calls[0].code() == grpc.StatusCode.UNAVAILABLE
+    await asyncio.sleep(0.1)  # Past the first sweep.
+    call: Any = world.channel().stream_stream("/anybody/Probe")()
+    await until(call.done)
+    assert await call.code() == grpc.StatusCode.UNAVAILABLE
 
 
 async def test_a_connection_that_never_logs_in_is_closed(

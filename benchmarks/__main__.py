@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from benchmarks import secure
 from benchmarks.clients.process import Figures
 from benchmarks.hot_paths import measure_hot_paths
 from benchmarks.peers.kafka import HEAP_MB, Kafka
@@ -21,13 +22,12 @@ from benchmarks.peers.nats import VERSION, Nats
 from benchmarks.platform import Platform, conditions
 from benchmarks.processes import run_and_exit
 from benchmarks.report import table
-from benchmarks.suite import SUITE, Workload
-from benchmarks.summary import failure, figure
+from benchmarks.suite import SUITE, WORKLOAD_WITHIN_S, Workload
+from benchmarks.summary import failure, listed
 from benchmarks.system import System
 from benchmarks.workloads import FULL, QUICK, Amounts, warm_up
 
 SYSTEMS: dict[str, type[System]] = {"platform": Platform, "kafka": Kafka, "nats": Nats}
-WORKLOAD_WITHIN_S = 300
 
 
 @dataclass(slots=True)
@@ -55,9 +55,8 @@ async def measure(
                     async with asyncio.timeout(WORKLOAD_WITHIN_S):
                         found = await chosen[name].run(system, amounts)
                     results.figures[name][kind.name] = found
-                    shown = "; ".join(f"{key} {figure(value)}" for key, value in found.items())
                     seconds = time.perf_counter() - begin
-                    print(f"{kind.name}: {name}, {seconds:.0f} s: {shown}", file=sys.stderr)
+                    print(f"{kind.name}: {name}, {seconds:.0f} s: {listed(found)}", file=sys.stderr)
         except Exception as error:
             results.failures.append(f"{kind.name}: {name or 'its start'} {failure(error)}")
             if name is None:
@@ -66,6 +65,9 @@ async def measure(
 
 async def main(arguments: argparse.Namespace) -> int:
     """Measure and print, also when interrupted; 1 if a workload failed on this platform."""
+    amounts = QUICK if arguments.quick else FULL
+    if arguments.secure:
+        return await secure.compare(arguments.workloads, amounts)
     names = arguments.workloads or [
         name for name, workload in SUITE.items() if workload.in_quick_run or not arguments.quick
     ]
@@ -75,7 +77,7 @@ async def main(arguments: argparse.Namespace) -> int:
         print(*measure_hot_paths(), sep="\n", flush=True)
     try:
         for name in arguments.only or SYSTEMS:
-            await measure(SYSTEMS[name], chosen, QUICK if arguments.quick else FULL, results)
+            await measure(SYSTEMS[name], chosen, amounts, results)
     finally:
         print(
             table([(line, results.figures[name]) for name in chosen for line in SUITE[name].lines]),
@@ -92,13 +94,18 @@ def _arguments() -> argparse.Namespace:
     names = ", ".join(SUITE)
     parser.add_argument("workloads", nargs="*", help=f"all, unless some are named: {names}")
     parser.add_argument("--quick", action="store_true", help="less work: about five minutes")
-    parser.add_argument(
+    systems = parser.add_mutually_exclusive_group()
+    systems.add_argument(
+        "--secure", action="store_true", help="a closed cluster beside an open one"
+    )
+    systems.add_argument(
         "--only", action="append", choices=SYSTEMS, help="this system alone; may be repeated"
     )
     arguments = parser.parse_intermixed_args()
+    suite = secure.SUITE if arguments.secure else SUITE
     for name in arguments.workloads:
-        if name not in SUITE:
-            parser.error(f"there is no workload {name!r}; choose from {names}")
+        if name not in suite:
+            parser.error(f"there is no workload {name!r}; choose from {', '.join(suite)}")
     return arguments
 
 

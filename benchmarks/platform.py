@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from benchmarks.system import REPLICAS, System
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.cli.node.local_cluster import LocalCluster, forget_client_variables
 from streamlog.client import Admin, compiled
 
 POLL_S = 0.02
@@ -23,11 +23,18 @@ class Platform(System):
 
     name = "ours"
     clients = "platform"
+    secure = False
 
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
-        self._cluster = LocalCluster(directory, nodes)
+        forget_client_variables()
+        self._cluster = LocalCluster(directory, nodes, secure=self.secure)
         self.bootstrap = self._cluster.bootstrap
+        self.variables = self._cluster.client_environment
+
+    def admin(self) -> Admin:
+        """With all rights."""
+        return Admin(self.bootstrap, security=self._cluster.security)
 
     async def start(self) -> None:
         await self._cluster.start()
@@ -41,14 +48,14 @@ class Platform(System):
     async def create_topic(
         self, topic: str, partitions: int, config: Mapping[str, str] | None = None
     ) -> None:
-        async with Admin(self.bootstrap) as admin:
+        async with self.admin() as admin:
             await admin.create_topic(
                 topic, partitions=partitions, replication_factor=REPLICAS, config=config
             )
             await _await_leaders(admin, topic)
 
     async def delete_topic(self, topic: str) -> None:
-        async with Admin(self.bootstrap) as admin:
+        async with self.admin() as admin:
             await admin.delete_topic(topic)
 
     async def fail_over(self, topic: str) -> float:
@@ -65,7 +72,7 @@ class Platform(System):
         self.stop()
         begin = time.perf_counter()
         await self.start()
-        async with Admin(self.bootstrap) as admin:
+        async with self.admin() as admin:
             await _await_leaders(admin, topic)
         return time.perf_counter() - begin
 

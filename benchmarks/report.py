@@ -26,11 +26,11 @@ class Line:
     at_most: float | None = None
 
 
-def table(lines: Sequence[tuple[Line, Mapping[str, Figures]]]) -> str:
+def table(lines: Sequence[tuple[Line, Mapping[str, Figures]]], subject: str = OURS) -> str:
     """Lines with their workload's figures by system. A goal is shown even without figures."""
-    rows = [("", OURS, "beside", "", "ratio", "goal", "")]
+    rows = [("", subject, "beside", "", "ratio", "goal", "")]
     for line, found in lines:
-        judged = ours = found.get(OURS, {}).get(line.key)
+        judged = ours = found.get(subject, {}).get(line.key)
         other = ratio = None
         if line.beside is not None:
             other = found.get(line.beside, {}).get(line.beside_key or line.key)

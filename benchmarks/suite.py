@@ -14,6 +14,7 @@ from benchmarks.peers.nats import Nats
 from benchmarks.report import OURS, Line
 
 KAFKA, NATS = Kafka.name, Nats.name
+WORKLOAD_WITHIN_S = 300
 
 
 class Workload:

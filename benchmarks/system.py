@@ -35,6 +35,8 @@ class System(ABC):
 
     def __init__(self, directory: Path, nodes: int) -> None:
         self.directory, self.nodes = directory, nodes
+        self.variables: dict[str, str] = {}
+        """For the environment of its clients."""
 
     @classmethod
     @asynccontextmanager
@@ -96,7 +98,12 @@ class System(ABC):
     async def client(self, function: str, topic: str, **arguments: object) -> Figures:
         """Run a function of its client module, in a process of its own."""
         return await call(
-            self.clients, function, bootstrap=self.bootstrap, topic=topic, **arguments
+            self.clients,
+            function,
+            self.variables,
+            bootstrap=self.bootstrap,
+            topic=topic,
+            **arguments,
         )
 
     async def produce(self, topic: str, records: int, random_bytes: int = 0) -> Figures:

@@ -13,6 +13,7 @@ from benchmarks.groups.kafka import Variant
 from benchmarks.groups.measure import measure_group
 from benchmarks.peers.kafka import Kafka
 from benchmarks.platform import Platform
+from benchmarks.summary import medians
 from benchmarks.system import System, counted
 
 PARTITIONS = 6
@@ -36,6 +37,7 @@ class Amounts:
     group_partitions: int
     group_arrivals: int
     group_deaths: bool
+    secure_rounds: int
 
 
 QUICK = Amounts(
@@ -48,6 +50,7 @@ QUICK = Amounts(
     group_partitions=100,
     group_arrivals=1,
     group_deaths=False,
+    secure_rounds=4,
 )
 FULL = Amounts(
     events=10_000_000,
@@ -59,6 +62,7 @@ FULL = Amounts(
     group_partitions=1_000,
     group_arrivals=3,
     group_deaths=True,
+    secure_rounds=6,
 )
 
 
@@ -151,7 +155,7 @@ async def history(system: Platform, amounts: Amounts) -> Figures:
             written += tail["records"]
             rounds.append(tail | {"read_per_s": sum(each["records_per_s"] for each in readers)})
         await system.read_back(topic, written)
-    return {name: median(each[name] for each in rounds) for name in rounds[0]}
+    return medians(rounds)
 
 
 async def commits(system: System, amounts: Amounts) -> Figures:

@@ -11,7 +11,7 @@ import json
 import os
 import resource
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from benchmarks.processes import output_of
 
@@ -19,10 +19,18 @@ Figures = dict[str, float]
 """By name. A client's "records" are all that it wrote or read, those of its warm-up included."""
 
 
-async def call(module: str, function: str, **arguments: object) -> Figures:
-    """What the function returns. Raises RuntimeError when it fails."""
-    command = [sys.executable, "-m", f"benchmarks.clients.{module}"]
-    output = await output_of(f"{module}.{function}", [*command, function, json.dumps(arguments)])
+async def call(
+    module: str, function: str, variables: Mapping[str, str], /, **arguments: object
+) -> Figures:
+    """What the function returns, with these in its environment. Raises RuntimeError when it fails."""
+    command = [
+        sys.executable,
+        "-m",
+        f"benchmarks.clients.{module}",
+        function,
+        json.dumps(arguments),
+    ]
+    output = await output_of(f"{module}.{function}", command, **variables)
     figures: Figures = json.loads(output.splitlines()[-1])
     return figures
 

@@ -98,8 +98,12 @@ def program(request: pytest.FixtureRequest, builder: Programs) -> Path:
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes."""
-    with Cluster(tmp_path_factory.mktemp("cluster")) as running:
+    """Three closed nodes; programs and tests find CA and API key in the environment."""
+    directory = tmp_path_factory.mktemp("cluster")
+    with Cluster(directory) as running, pytest.MonkeyPatch.context() as patch:
+        running.admit_programs(directory / "token")
+        patch.setenv("STREAMLOG_CA_FILE", str(running.certs / "ca.crt"))
+        patch.setenv("STREAMLOG_TOKEN_FILE", str(directory / "token"))
         yield running
 
 

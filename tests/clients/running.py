@@ -13,7 +13,7 @@ import grpc
 
 from contract.toolchains import LANGUAGES
 from streamlog.cli.node.local_cluster import LocalCluster
-from streamlog.client import ClientError
+from streamlog.client import Acl, ClientError, Operation, ResourceType
 from streamlog.client.sync import Admin
 from streamlog.v1.group_service_pb2 import (
     FetchOffsetsRequest,
@@ -71,8 +71,9 @@ def content(record: Line) -> tuple[object, ...]:
 class Cluster:
     """Three nodes, one of which may be killed at a time."""
 
-    def __init__(self, directory: Path) -> None:
-        self._nodes = LocalCluster(directory, nodes=3)
+    def __init__(self, directory: Path, *, secure: bool = True) -> None:
+        self._nodes = LocalCluster(directory, nodes=3, secure=secure)
+        self.certs = self._nodes.certs
         self.bootstrap = f"{NOBODY},{self._nodes.bootstrap}"
 
     def __enter__(self) -> Self:
@@ -85,6 +86,18 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         self._nodes.kill_all()
+
+    def admit_programs(self, token_file: Path) -> None:
+        """Write the API key of a user with the rights that they need, and no others."""
+        on_topics = (Operation.CREATE, Operation.WRITE, Operation.READ)
+        rights = [Acl("User:example", each, ResourceType.TOPIC) for each in on_topics]
+        rights.append(Acl("User:example", Operation.READ, ResourceType.GROUP))
+        with Admin(self._nodes.bootstrap, security=self._nodes.security) as admin:
+            admin.create_user("example", None)
+            admin.alter_access(put=rights)
+            self.token = admin.create_api_key("example").token
+        token_file.touch(0o600)
+        token_file.write_text(f"{self.token}\n")
 
     @property
     def addresses(self) -> list[str]:
@@ -134,7 +147,7 @@ class Cluster:
         for address in self.addresses:
             request = FindCoordinatorRequest(group=group).SerializeToString()
             try:
-                data = _call(address, "FindCoordinator", request)
+                data = self._call(address, "FindCoordinator", request)
             except grpc.RpcError:
                 continue
             found = FindCoordinatorResponse.FromString(data)
@@ -168,7 +181,7 @@ class Cluster:
         if not address:
             return {}
         try:
-            data = _call(
+            data = self._call(
                 address, "FetchOffsets", FetchOffsetsRequest(group=group).SerializeToString()
             )
         except grpc.RpcError:
@@ -176,13 +189,12 @@ class Cluster:
         offsets = FetchOffsetsResponse.FromString(data).offsets
         return {each.partition: each.offset for each in offsets}
 
-
-def _call(address: str, method: str, request: bytes) -> bytes:
-    with grpc.insecure_channel(address) as channel:
-        call: Any = channel.unary_unary(f"/streamlog.v1.GroupService/{method}")
-        answer = call(request, timeout=CALL_TIMEOUT_S)
-    assert isinstance(answer, bytes)
-    return answer
+    def _call(self, address: str, method: str, request: bytes) -> bytes:
+        tls = grpc.ssl_channel_credentials(self._nodes.ca_file.read_bytes())
+        login = [("authorization", f"Bearer {self.token}")]
+        with grpc.secure_channel(address, tls) as channel:
+            call: Any = channel.unary_unary(f"/streamlog.v1.GroupService/{method}")
+            return bytes(call(request, timeout=CALL_TIMEOUT_S, metadata=login))
 
 
 class Rates:

@@ -96,11 +96,21 @@ def grpcurl() -> Path:
 def test_reflection_serves_a_generic_client(grpcurl: Path, cluster: Cluster) -> None:
     """Everything of examples/README.md that needs no generated code: list, describe, call."""
     address = cluster.addresses[0]
+    header = ["-expand-headers", "-H", "authorization: Bearer ${TOKEN}"]
 
     def ask(*arguments: str, data: object = None) -> str:
         given = ["-d", json.dumps(data)] if data is not None else []
         done = subprocess.run(
-            [str(grpcurl), "-plaintext", *given, address, *arguments],
+            [
+                str(grpcurl),
+                "-cacert",
+                cluster.certs / "ca.crt",
+                *header,
+                *given,
+                address,
+                *arguments,
+            ],
+            env={"TOKEN": cluster.token},
             capture_output=True,
             text=True,
             timeout=CALL_SECONDS_MAX,

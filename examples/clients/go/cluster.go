@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -12,7 +13,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
@@ -57,8 +57,8 @@ func retriable(err error) bool {
 		return true
 	}
 	told, ok := status.FromError(err)
-	if ok && len(told.Details()) == 0 {
-		return true // The call was cut.
+	if err == io.EOF || ok && len(told.Details()) == 0 {
+		return true // The call was cut; Send tells that by EOF.
 	}
 	switch told.Code() {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted:
@@ -124,16 +124,18 @@ func (c *cluster) connection(address string) (*grpc.ClientConn, error) {
 	defer c.mu.Unlock()
 	conn := c.open[address]
 	if conn == nil {
-		var err error
-		conn, err = grpc.NewClient("passthrough:///"+address,
-			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry(),
-			grpc.WithStatsHandler(received{}),
+		options, err := security()
+		if err != nil {
+			return nil, err
+		}
+		options = append(options, grpc.WithDisableRetry(), grpc.WithStatsHandler(received{}),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageBytesMax)),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{
 				Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}),
 			grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: time.Second,
 				Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2,
 					Jitter: 0.2, MaxDelay: time.Second}}))
+		conn, err = grpc.NewClient("passthrough:///"+address, options...)
 		if err != nil {
 			return nil, err
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"google.golang.org/grpc/stats"
@@ -60,8 +61,8 @@ func (r *reader) run(ctx context.Context, c *cluster) error {
 		request := &pb.FetchRequest{CreditBytes: window, Partitions: []*pb.FetchPartition{{TopicId: topicID,
 			Partition: r.partition, Offset: r.position, SessionEpoch: 1}}}
 		for {
-			if err := stream.Send(request); err != nil {
-				_, err = stream.Recv() // Says why.
+			// EOF: the stream has ended. Recv says why, after the responses that came before.
+			if err := stream.Send(request); err != nil && err != io.EOF {
 				return err
 			}
 			response, err := stream.Recv()

@@ -1,4 +1,5 @@
 # Nothing to build: the client library is installed in the environment of $PYTHON.
 set -eu
-printf '#!/bin/sh\nexec "%s" "%s/client.py" "$@"\n' "$PYTHON" "$(pwd)" >"$OUT/client"
+printf '#!/bin/sh\nPYTHONPATH="%s" exec "%s" -m examples.clients.python.client "$@"\n' \
+  "$(pwd)/../../.." "$PYTHON" >"$OUT/client"
 chmod +x "$OUT/client"

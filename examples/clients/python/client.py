@@ -1,6 +1,6 @@
 """The Python client of the matrix: the project's own library, by the contract of ../README.md.
 
-Usage: client.py vectors|plain|produce|consume|replay|group --flag value ...
+Usage: python -m examples.clients.python.client COMMAND --flag value ...
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ import google_crc32c
 import grpc
 import zstandard
 
+from examples.clients.python.records import FIRST_MS, optional, published, record, say, show
+from examples.clients.python.security import authorization, connect
 from streamlog.client import (
     Admin,
     ClientError,
@@ -35,17 +37,15 @@ from streamlog.client.consume.decoding import decode_records
 from streamlog.model.batch import payload_crc32c
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.log_service_pb2 import OFFSET_SPEC_EARLIEST, FetchResponse
-from streamlog.v1.record_pb2 import Header, Record, RecordSet
+from streamlog.v1.record_pb2 import RecordSet
 from streamlog.v1.record_service_pb2 import (
     PartitionStart,
-    PublishRecord,
     PublishRequest,
     PublishResponse,
     SubscribeRequest,
     SubscribeResponse,
 )
 
-FIRST_MS = 1_700_000_000_000
 PATIENCE_S = 60
 PUBLISHED_AT_A_TIME = 500
 CALL_S = 10
@@ -59,54 +59,6 @@ Flags = dict[str, str]
 
 class NoResult(Exception):
     """A record may have to be published again."""
-
-
-def say(**line: Any) -> None:
-    """A line for whoever started the program."""
-    print(json.dumps(line), flush=True)
-
-
-# What it writes, and how it prints what it reads.
-
-
-def record(name: str, number: int) -> Record:
-    """Record `number` of the program `name`; its time counts from FIRST_MS."""
-    made = Record(timestamp_delta_ms=number)
-    if number % 10 != 9:
-        made.key = b"key-%d" % (number % 100)
-    if number % 100 == 18:
-        made.value = b""
-    elif number % 100 != 17:
-        made.value = f"{name}:{number}:".encode().ljust(100, b"x")
-    if number % 10 == 3:
-        made.headers.extend([Header(name="writer", value=name.encode()), Header(name="none")])
-    return made
-
-
-def show(record: ConsumerRecord) -> None:
-    """A record that was read."""
-    say(
-        partition=record.partition,
-        offset=record.offset,
-        timestamp_ms=record.timestamp_ms,
-        key=None if record.key is None else record.key.hex(),
-        value=None if record.value is None else record.value.hex(),
-        headers=[[name, None if value is None else value.hex()] for name, value in record.headers],
-    )
-
-
-def optional(message: Any, field: str) -> bytes | None:
-    """None when it is absent."""
-    value: bytes = getattr(message, field)
-    return value if message.HasField(field) else None
-
-
-def published(name: str, number: int) -> PublishRecord:
-    """The same for the plain path."""
-    made = record(name, number)
-    key, value = optional(made, "key"), optional(made, "value")
-    at_ms = FIRST_MS + number
-    return PublishRecord(id=number, key=key, value=value, headers=made.headers, timestamp_ms=at_ms)
 
 
 async def make_topic(flags: Flags, partitions: int) -> None:
@@ -191,7 +143,7 @@ class PlainPath:
         """At one node after the other until it is done, or nothing came of it for PATIENCE_S."""
         done, since, pause_s = None, time.monotonic(), 0.05
         while True:
-            async with grpc.aio.insecure_channel(next(self.nodes), OPTIONS) as channel:
+            async with connect(next(self.nodes), OPTIONS) as channel:
                 try:
                     return await work(channel)
                 except (grpc.aio.AioRpcError, NoResult) as error:
@@ -211,7 +163,8 @@ class PlainPath:
             numbers = self.left[:PUBLISHED_AT_A_TIME]
             self.sent += len(numbers)
             records = [published(self.name, number) for number in numbers]
-            answer = await call(PublishRequest(topic=self.topic, records=records), timeout=CALL_S)
+            request = PublishRequest(topic=self.topic, records=records)
+            answer = await call(request, timeout=CALL_S, metadata=authorization())
             refused = {each.id: each.error for each in answer.results if each.HasField("error")}
             self.left[: len(numbers)] = refused
             say(stored=self.count - len(self.left))
@@ -230,7 +183,7 @@ class PlainPath:
             topic=self.topic, start=OFFSET_SPEC_EARLIEST, offsets=offsets, until_end=True
         )
         wanted.max_message_bytes = MESSAGE_BYTES_MAX
-        async for part in call(wanted):
+        async for part in call(wanted, metadata=authorization()):
             for each in part.records:
                 headers = tuple((each.name, optional(each, "value")) for each in each.headers)
                 stamp_ms = part.append_time_ms or part.base_timestamp_ms + each.timestamp_delta_ms

@@ -1,11 +1,38 @@
 #include "cluster.h"
 
+#include <cstdlib>
+#include <fstream>
+#include <sstream>
+
 namespace client {
 namespace {
 
 constexpr std::uint32_t kReplicas = 3;
 
 Refused LeaderNotAvailable() { return {"LEADER_NOT_AVAILABLE", "no leader is known", true}; }
+
+// The content of the file that a variable names; empty if it names none.
+std::string FileOf(const char* variable) {
+  const char* path = std::getenv(variable);
+  if (path == nullptr || *path == '\0') return "";
+  std::ostringstream content;
+  if (!(content << std::ifstream(path).rdbuf())) {
+    throw std::runtime_error(std::string(path) + " is empty or can not be read");
+  }
+  return content.str();
+}
+
+// TLS with STREAMLOG_CA_FILE, and within it the API key of STREAMLOG_TOKEN_FILE.
+std::shared_ptr<grpc::ChannelCredentials> Credentials() {
+  grpc::SslCredentialsOptions options;
+  options.pem_root_certs = FileOf("STREAMLOG_CA_FILE");
+  if (options.pem_root_certs.empty()) return grpc::InsecureChannelCredentials();
+  auto tls = grpc::SslCredentials(options);
+  std::string token;
+  std::istringstream(FileOf("STREAMLOG_TOKEN_FILE")) >> token;
+  if (token.empty()) return tls;
+  return grpc::CompositeChannelCredentials(tls, grpc::AccessTokenCredentials(token));
+}
 
 }  // namespace
 
@@ -21,9 +48,9 @@ std::shared_ptr<grpc::Channel> Cluster::ChannelTo(const std::string& address) {
     arguments.SetInt(GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1);
     arguments.SetInt(GRPC_ARG_HTTP2_MAX_PINGS_WITHOUT_DATA, 0);
     arguments.SetInt(GRPC_ARG_INITIAL_RECONNECT_BACKOFF_MS, 100);
-    arguments.SetInt(GRPC_ARG_MIN_RECONNECT_BACKOFF_MS, 100);
+    arguments.SetInt(GRPC_ARG_MIN_RECONNECT_BACKOFF_MS, 1'000);  // The time for connecting.
     arguments.SetInt(GRPC_ARG_MAX_RECONNECT_BACKOFF_MS, 1'000);
-    channel = grpc::CreateCustomChannel(address, grpc::InsecureChannelCredentials(), arguments);
+    channel = grpc::CreateCustomChannel(address, Credentials(), arguments);
   }
   return channel;
 }

@@ -1,11 +1,5 @@
 /** Nodes, connections to them, and who leads what. */
-import {
-  credentials,
-  Metadata,
-  type CallOptions,
-  type ClientUnaryCall,
-  type ServiceError,
-} from "@grpc/grpc-js";
+import { Metadata, type CallOptions, type ClientUnaryCall, type ServiceError } from "@grpc/grpc-js";
 
 import { CALL_TIMEOUT_MS, detailsOf, patiently, Refusal } from "./errors.js";
 import { AdminServiceClient } from "./generated/streamlog/v1/admin_service.js";
@@ -17,6 +11,7 @@ import {
   type TopicMetadata,
 } from "./generated/streamlog/v1/log_service.js";
 import { RecordServiceClient } from "./generated/streamlog/v1/record_service.js";
+import { channelCredentials } from "./security.js";
 
 /** The largest record is 64 MiB; gRPC takes messages of 4 MiB unless told otherwise. */
 export const MESSAGE_BYTES_MAX = 65 << 20;
@@ -103,12 +98,12 @@ export class Cluster {
   #stubs(address: string): Node {
     let node = this.#nodes.get(address);
     if (node === undefined) {
-      const insecure = credentials.createInsecure();
+      const credentials = channelCredentials();
       node = {
-        log: new LogServiceClient(address, insecure, CHANNEL_OPTIONS),
-        groups: new GroupServiceClient(address, insecure, CHANNEL_OPTIONS),
-        records: new RecordServiceClient(address, insecure, CHANNEL_OPTIONS),
-        admin: new AdminServiceClient(address, insecure, CHANNEL_OPTIONS),
+        log: new LogServiceClient(address, credentials, CHANNEL_OPTIONS),
+        groups: new GroupServiceClient(address, credentials, CHANNEL_OPTIONS),
+        records: new RecordServiceClient(address, credentials, CHANNEL_OPTIONS),
+        admin: new AdminServiceClient(address, credentials, CHANNEL_OPTIONS),
       };
       this.#nodes.set(address, node);
     }

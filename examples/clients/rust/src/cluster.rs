@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tonic::transport::{Channel, Endpoint};
+use tonic::service::interceptor::InterceptedService;
 use tonic::{Response, Status};
 
 use crate::error::{CALL_TIMEOUT, Error, Patience, Refused, Result};
@@ -18,6 +18,9 @@ use crate::pb::{
     InitProducerRequest, InitProducerResponse, ListOffsetsRequest, OffsetQuery, OffsetSpec,
     TopicMetadata,
 };
+use crate::security::{self, Bearer};
+
+pub type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
 
 /// The largest record is 64 MiB; tonic takes messages of 4 MiB unless told otherwise.
 pub const MESSAGE_BYTES_MAX: u32 = 65 << 20;
@@ -66,13 +69,14 @@ impl Cluster {
         if let Some(channel) = known.channels.get(address) {
             return Ok(channel.clone());
         }
-        let channel = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| Error::Usage(format!("{address}: {error}")))?
+        let (endpoint, bearer) = security::endpoint(address)?;
+        let connection = endpoint
             .connect_timeout(Duration::from_secs(1))
             .http2_keep_alive_interval(Duration::from_secs(10))
             .keep_alive_timeout(Duration::from_secs(5))
             .keep_alive_while_idle(true)
             .connect_lazy();
+        let channel = Channel::new(connection, bearer);
         known.channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }

@@ -12,6 +12,7 @@ mod plain;
 mod produce;
 mod reader;
 mod records;
+mod security;
 mod vectors;
 
 use std::collections::HashMap;

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use serde_json::json;
-use tonic::transport::Channel;
 
 use crate::Flags;
-use crate::cluster::{Cluster, MESSAGE_BYTES_MAX};
+use crate::cluster::{Channel, Cluster, MESSAGE_BYTES_MAX};
 use crate::duplex::Duplex;
 use crate::error::{Patience, Refused, Result};
 use crate::output::{rate, say, show};

@@ -2,7 +2,6 @@ package streamlog.example;
 
 import io.grpc.ManagedChannel;
 import io.grpc.StatusRuntimeException;
-import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
 import io.grpc.netty.shaded.io.netty.channel.ChannelOption;
 import java.util.HashMap;
 import java.util.List;
@@ -82,8 +81,7 @@ final class Cluster implements AutoCloseable {
   }
 
   private static ManagedChannel connect(String address) {
-    return NettyChannelBuilder.forTarget(address)
-        .usePlaintext()
+    return Security.channelTo(address)
         .disableRetry()
         .maxInboundMessageSize(MESSAGE_BYTES_MAX)
         .withOption(ChannelOption.CONNECT_TIMEOUT_MILLIS, CONNECT_TIMEOUT_MS)

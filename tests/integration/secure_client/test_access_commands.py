@@ -197,8 +197,8 @@ LEAST = {
         "cluster rebalance -y",
         "quota set % --calls 999",
         "topic alter % -r 1 --no-wait",
-        "partition move %/0:1 --no-wait",
     ],
+    "alter --cluster --topic %": ["partition move %/0:1"],  # it describes the topic, too
 }
 
 

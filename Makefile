@@ -12,10 +12,10 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  test-engines wheels sanitize crash-states storm fuzz bench cluster clean
+  test-faults test-simulated test-exhaustive test-engines wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
 
 $(VENV)/.installed: pyproject.toml
 	@test -x $(BIN)/python || { \
@@ -72,14 +72,25 @@ lint: install  ## Format, lint, types and layers.
 	$(BIN)/lint-imports
 
 check: lint  ## Lint and the fast tests; a few minutes.
-	$(BIN)/pytest -q -n $(JOBS) --dist worksteal -m "not long" tests/unit tests/architecture tests/scenarios \
+	$(BIN)/pytest -q -n $(JOBS) --dist worksteal -m "not long and not exhaustive" tests/unit tests/architecture tests/scenarios \
 	  tests/compatibility/test_surface.py
 
 test: lint  ## Lint, and the tests that show that it works; some six minutes on two cores.
-	$(BIN)/pytest -n $(JOBS) --dist worksteal -m "not long" -rR --reruns $(RERUNS)
+	$(BIN)/pytest -n $(JOBS) --dist worksteal -m "not long and not exhaustive" -rR --reruns $(RERUNS)
 
-test-long: install  ## The rest: faults on real clusters, 300 simulated seeds, planted bugs, crash states.
-	$(BIN)/pytest -n $(JOBS) --dist worksteal -m long -rR --reruns $(RERUNS)
+LONG = $(BIN)/pytest -n $(JOBS) --dist worksteal -m "long and not exhaustive" -rR --reruns $(RERUNS)
+SIMULATED := $(patsubst %,tests/integration/test_%.py,simulation planted_bugs crash_states)
+
+test-long: test-faults test-simulated  ## The next two.
+
+test-faults: install  ## Faults on real clusters, and other tests that take long.
+	$(LONG) $(addprefix --ignore=,$(SIMULATED))
+
+test-simulated: install  ## 80 simulated seeds, planted bugs, crash states.
+	$(LONG) $(SIMULATED)
+
+test-exhaustive: install  ## What CI has no time for: 220 more seeds, the other planted bugs, raftos.
+	$(BIN)/pytest -n $(JOBS) --dist worksteal -m exhaustive -rR --reruns $(RERUNS)
 
 # How help is laid out depends on typer's version; old packages warn of what has changed since.
 test-lowest: install  ## Tests with the oldest versions of other packages that pyproject.toml allows.

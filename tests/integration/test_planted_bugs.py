@@ -16,10 +16,18 @@ from tests.integration.test_simulation import SEEDS
 ROOT = Path(__file__).parents[2]
 ONE_OF_EACH = {bug.name: bug for bug in BUGS}
 BY_SEEDS = [bug for bug in BUGS if isinstance(bug.way, BySeeds)]
+IN_CI = [*BY_SEEDS, *{type(bug.way): bug for bug in BUGS}.values()]
+"""Any change of the order of events may hide a bug from its seeds; of the other ways, one each."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", BUGS, ids=list(ONE_OF_EACH))
+@pytest.mark.parametrize(
+    "bug",
+    [
+        pytest.param(bug, id=bug.name, marks=() if bug in IN_CI else pytest.mark.exhaustive)
+        for bug in BUGS
+    ],
+)
 def test_a_planted_bug_is_caught(
     bug: PlantedBug, record_property: Callable[[str, object], None]
 ) -> None:
@@ -67,7 +75,7 @@ def test_the_table_names_what_seeds_catch() -> None:
             assert 0 < int(tried) == int(seed) - int(first) + 1 <= int(at_most), name
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_seed_that_shows_a_planted_bug_is_shrunk() -> None:
     """A journal that is not fsynced needs one power cut and one record to be seen."""
     verdict = look_for_apart(ONE_OF_EACH["journal-not-fsynced"], "--shrink", "900")

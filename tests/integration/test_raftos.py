@@ -13,7 +13,7 @@ from tests.integration.raftos.cluster import NodeGone
 from tests.integration.raftos.environment import NotInstalled, python_with_raftos
 from tests.integration.raftos.trial import Trial
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 ROUNDS_MAX = 20
 """A round convicts when the processes happen to time out in the order that shows the bug. One in

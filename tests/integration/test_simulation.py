@@ -20,6 +20,8 @@ pytestmark = [pytest.mark.long, pytest.mark.flaky(reruns=0)]
 
 SEEDS = 300
 CHUNK = 10
+IN_CI = (0, 10, 20, 30, 40, 70, 80, 100)
+"""First seeds of chunks: with 15 closed clusters, and with the seeds that catch planted bugs."""
 SHRINK_S = 30.0
 
 
@@ -39,12 +41,18 @@ def struck_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
+@pytest.mark.parametrize(
+    "first",
+    [
+        pytest.param(first, marks=() if first in IN_CI else pytest.mark.exhaustive)
+        for first in range(0, SEEDS, CHUNK)
+    ],
+)
 def test_no_seed_breaks_a_promise(
     first: int, struck_folder: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Nothing acknowledged is lost, doubled or reordered; replicas agree; Raft's invariants hold
-    after every turn. And over all chunks every fault took effect: the last one judges that."""
+    after every turn. And over CI's chunks every fault took effect: the last one judges that."""
     failures: list[str] = []
     acknowledged = 0
     struck: Counter[str] = Counter()
@@ -56,9 +64,9 @@ def test_no_seed_breaks_a_promise(
             failures.append(failure(outcome, 0.0 if failures else SHRINK_S))
     assert not failures, "\n".join(failures)
     assert acknowledged > CHUNK * 100, "the clusters did hardly anything"
-    total = add_struck(struck_folder, first, struck, range(0, SEEDS, CHUNK))
+    total = add_struck(struck_folder, first, struck, IN_CI) if first in IN_CI else None
     if total is not None:
-        record_property("struck", f"faults of {SEEDS} seeds: {struck_shown(total)}")
+        record_property("struck", f"faults of {CHUNK * len(IN_CI)} seeds: {struck_shown(total)}")
         assert not never_struck(total), f"some never took effect: {struck_shown(total)}"
 
 

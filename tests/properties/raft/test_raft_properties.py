@@ -107,7 +107,7 @@ def _nothing(_: pytest.MonkeyPatch) -> None:
     pass
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("make", "plant", "first_seed"),
     [

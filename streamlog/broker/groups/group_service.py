@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from consumer_groups.coordinator.checks import check_group_name
@@ -187,9 +188,8 @@ def _partition_after(token: str) -> TopicPartition | None:
     text = decode_token(token, "FetchOffsets")
     if text is None:
         return None
-    topic_id, slash, number = text.partition("/")
-    if not (slash and topic_id.isascii() and topic_id.isdigit() and number.isdigit()):
+    if not (found := re.fullmatch(r"([0-9]{1,20})/([0-9]{1,10})", text)):
         raise StreamlogError(
             Reason.INVALID_REQUEST, f"page_token {token!r} is not one that FetchOffsets gave out"
         )
-    return TopicPartition(TopicId(int(topic_id)), PartitionNumber(int(number)))
+    return TopicPartition(TopicId(int(found[1])), PartitionNumber(int(found[2])))

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from consumer_groups.limits import METADATA_BYTES_MAX
+from streamlog.broker.page_tokens import encode_token
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1 import log_service_pb2 as log
@@ -264,7 +265,7 @@ def test_positions_come_in_pages(world: GroupWorld) -> None:
         "minimum": "0",
         "maximum": "20000",
     }
-    for token in ("?", "YQ==", "LTEvMA=="):
+    for token in ("?", *map(encode_token, ("a", "-1/0", "1/²", "1/" + "1" * 5_000))):
         with pytest.raises(RefusedCall, match="page_token"):
             page(page_token=token)
 

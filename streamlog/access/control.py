@@ -226,10 +226,11 @@ class _UserStream:
 
 
 def _parsed(call: Call, request: bytes) -> Message:
-    return decoded(_request_class(call.method), request)
+    return decoded(request_class(call.method), request)
 
 
 @cache
-def _request_class(method: str) -> type[Message]:
+def request_class(method: str) -> type[Message]:
+    """Of "/package.Service/Method"."""
     found = descriptor_pool.Default().FindMethodByName(method[1:].replace("/", "."))
     return message_factory.GetMessageClass(found.input_type)

@@ -27,6 +27,7 @@ from replication.ports import (
 from streamlog.broker.error_mapping import to_call_failed
 from streamlog.cluster.calls import reason_of
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.server.request_fields import UNCOUNTED_BYTES_MAX, check_fields
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
 """On top of the limit, so that a sender need not count the headers of a batch."""
@@ -104,6 +105,8 @@ class CallGate:
         try:
             if limit is not None:
                 _check(request, limit)
+                if len(request) > UNCOUNTED_BYTES_MAX:
+                    await check_fields(call, request)
             return await handler(call, request)
         except Exception as error:
             self._counters.refused(counted[0], reason_of(error))
@@ -149,6 +152,8 @@ class _LimitedStream:
         message = await self._stream.receive()
         if message is not None:
             _check(message, self._message_bytes_max)
+            if len(message) > UNCOUNTED_BYTES_MAX:
+                await check_fields(self.call, message)
         return message
 
 

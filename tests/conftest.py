@@ -36,12 +36,6 @@ pytest.MonkeyPatch().setattr(
 )
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line(
-        "markers", "exhaustive: what CI has no time for: `make test-exhaustive`"
-    )
-
-
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """With `--reruns`: a test that passed at last is a defect all the same, and this is what was
     seen of it."""

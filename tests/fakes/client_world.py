@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import wraps
 from typing import Any
@@ -82,7 +82,8 @@ class ClientWorld(NodeWorld):
         await self.admin.alter_access(remove=entries)
 
     def _environment(self, network: SimNetwork) -> Any:
-        return client_environment(network, _Clock(), self._random)
+        clock: Any = _Clock()
+        return client_environment(network, clock, self._random)
 
     def client(self, security: Security | None = ALICE, *, as_node: bool = False) -> Client:
         environment = self._environment(self._node_network if as_node else self.network)
@@ -122,7 +123,7 @@ class _Counted:
         await self._inner.close()
 
 
-def simulated(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
     """The coroutine runs in the time of its fixture `world`."""
 
     @wraps(test)

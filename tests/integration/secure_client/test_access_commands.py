@@ -229,5 +229,6 @@ def test_completion_logs_in_and_never_asks(name: str, monkeypatch: pytest.Monkey
     monkeypatch.setattr(completion, "CLUSTER_TIMEOUT_S", 60)
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
     monkeypatch.setattr(getpass, "getpass", pytest.fail)
-    assert completion.complete_topics(SimpleNamespace(params={}), name) == [name]
-    assert completion.complete_topics(SimpleNamespace(params={"user": "other"}), name) == []
+    context: type = SimpleNamespace
+    assert completion.complete_topics(context(params={}), name) == [name]
+    assert completion.complete_topics(context(params={"user": "other"}), name) == []

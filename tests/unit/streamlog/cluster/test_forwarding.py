@@ -47,7 +47,14 @@ class _Channels(PeerChannels):
         self._bootstrap_records = {f"n{node_id}:1": f for node_id, f in bootstrap_records.items()}
         self.called: list[str] = []
 
-    async def call(self, address: str, method: str, request: bytes, timeout_ms: float) -> bytes:
+    async def call(
+        self,
+        address: str,
+        method: str,
+        request: bytes,
+        timeout_ms: float,
+        node_id: int | None = None,
+    ) -> bytes:
         del method, timeout_ms
         self.called.append(address)
         bootstrap_record = self._bootstrap_records.get(address)

@@ -96,12 +96,14 @@ async def test_a_consumer_goes_on_beside_and_after_a_denial(
                 await consumer.getone(timeout_ms=within_ms)
             await world.store("others", b"beside")
             record = await consumer.getone()
+            assert record is not None
             assert await consumer.position(("others", 0)) == record.offset + 1
         assert world.calls.total() < 60
         await world.grant(READ)
         assert await consumer.getone(timeout_ms=3_000) is None
         await world.store("orders", b"after")
-        assert (await consumer.getone()).value == b"after"
+        assert (record := await consumer.getone()) is not None
+        assert record.value == b"after"
 
 
 @REVOCATIONS
@@ -116,7 +118,11 @@ async def test_who_waits_for_records_hears_of_a_revocation(
         if not topics:
             consumer.assign([PAIR])
         await consumer.getone()
-        reading = Worker(consumer, asyncio.sleep).run() if kind == "worker" else consumer.getone()
+        reading = (
+            Worker(consumer, lambda _: asyncio.sleep(0)).run()
+            if kind == "worker"
+            else consumer.getone()
+        )
         with pytest.raises(error):
             await asyncio.wait_for(asyncio.gather(reading, world.revoke(*entries)), 2)
         if not topics:
@@ -166,7 +172,8 @@ async def test_a_denied_subscription_leaves_the_old_one(world: ClientWorld) -> N
         with pytest.raises(PermissionDenied, match="others"):
             await consumer.subscribe(["orders", "others"])
         await world.store("orders", b"after")
-        assert (await consumer.getone()).value == b"after"
+        assert (record := await consumer.getone()) is not None
+        assert record.value == b"after"
 
 
 @simulated

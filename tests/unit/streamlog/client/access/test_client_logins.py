@@ -28,7 +28,8 @@ async def flow(client: Client, seconds: int) -> None:
         await member.getone()
         for number in range(seconds):
             await producer.send("orders", b"%d" % number)
-            assert (await member.getone()).value == b"%d" % number
+            assert (record := await member.getone()) is not None
+            assert record.value == b"%d" % number
             await member.commit()
             await asyncio.sleep(1)
 
@@ -40,9 +41,12 @@ async def test_callers_share_a_login_that_is_renewed_early(
 ) -> None:
     """The password is hashed once for all of them."""
     hashed = []
-    monkeypatch.setattr(
-        credentials, "salted_password", lambda *a: hashed.append(a) or scram.salted_password(*a)
-    )
+
+    def counted(*arguments):
+        hashed.append(arguments)
+        return scram.salted_password(*arguments)
+
+    monkeypatch.setattr(credentials, "salted_password", counted)
     client = world.client(replace(ALICE, mechanism=mechanism))
     for logins in (1, 2):
         told = await asyncio.gather(*(client.admin().who_am_i() for _ in range(20)))
@@ -151,7 +155,7 @@ async def test_an_expired_token_without_a_successor_ends_the_work(world: ClientW
 @pytest.mark.parametrize(
     ("function", "words"),
     [
-        (lambda: {}["MARKER"], "AUTHENTICATION_FAILED.*raised KeyError"),
+        (lambda: {"": ""}["MARKER"], "AUTHENTICATION_FAILED.*raised KeyError"),
         (lambda: {"access_token": "MARKER"}, "AUTHENTICATION_FAILED.*of type dict"),
         (lambda: "Bearer MARKER", "AUTHENTICATION_FAILED.*without 'Bearer'"),
         (lambda: asyncio.sleep(1_000), "token function"),

@@ -95,7 +95,8 @@ async def consume(client: Client, **options: Any) -> None:
     async with client.consumer(**options) as consumer:
         if not options.keys() & {"topics", "pattern"}:
             consumer.assign([PAIR])
-        assert (await consumer.getone()).value == b"first"
+        assert (record := await consumer.getone()) is not None
+        assert record.value == b"first"
         if options:
             await consumer.commit()
 

@@ -151,7 +151,7 @@ async def test_calls_on_a_closed_channel_are_errors() -> None:
 async def test_a_stream_that_is_refused_during_a_write_may_be_tried_again() -> None:
     """GRPC loses the status then, and calls it an internal error."""
 
-    async def refuse(_: object, context: grpc.aio.ServicerContext) -> None:
+    async def refuse(_: object, context: grpc.aio.ServicerContext[bytes, bytes]) -> None:
         await context.abort(grpc.StatusCode.UNAVAILABLE, "not now")
 
     server, methods = grpc.aio.server(), {"M": grpc.stream_stream_rpc_method_handler(refuse)}
@@ -168,4 +168,6 @@ async def test_a_stream_that_is_refused_during_a_write_may_be_tried_again() -> N
     errors = await asyncio.gather(*(write() for _ in range(30)), return_exceptions=True)
     await channel.close()
     await server.stop(None)
-    assert {error.code for error in errors} == {grpc.StatusCode.UNAVAILABLE.value[0]}
+    assert {getattr(error, "code", None) for error in errors} == {
+        grpc.StatusCode.UNAVAILABLE.value[0]
+    }

@@ -41,7 +41,7 @@ from streamlog.host.accepted_sockets import (
     in_slices,
     peer_of,
 )
-from streamlog.host.peer_trust import LogLimit
+from streamlog.host.log_limit import LogLimit
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
 CALL_BYTES: Final = 16 << 10

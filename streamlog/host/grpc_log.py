@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr
 from typing import Final
 
-from streamlog.host.peer_trust import LogLimit
+from streamlog.host.log_limit import LogLimit
 
 VERBOSITY: Final = "GRPC_VERBOSITY"
 STANDARD_ERROR: Final = 2

@@ -192,7 +192,4 @@ def _streams(services: Sequence[Service]) -> dict[str, StreamHandler]:
 
 
 async def _answer(handler: UnaryHandler, stream: ServerStream) -> None:
-    request = await stream.receive()
-    if request is None:
-        raise CallFailed(StatusCode.INVALID_ARGUMENT, "the call ended without its request")
-    await stream.send(await handler(stream.call, request))
+    await stream.send(await grpc_server.answer_of(handler, stream))

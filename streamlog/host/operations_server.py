@@ -30,7 +30,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any, Final, Protocol
 
-from streamlog.host.peer_trust import LogLimit
+from streamlog.host.log_limit import LogLimit
 from streamlog.host.process import OUT_OF_DESCRIPTORS
 from streamlog.host.tls import ListenerTls, reason_of
 

@@ -18,7 +18,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from streamlog.host.peer_trust import LogLimit, PeerTrust
+from streamlog.host.log_limit import LogLimit
+from streamlog.host.peer_trust import PeerTrust
 from streamlog.host.tls import PeerTls, reason_of
 
 HANDSHAKES_MAX: Final = 256

@@ -17,8 +17,8 @@ from google.protobuf.message import DecodeError
 from replication.ports import CallFailed, StatusCode
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.host.grpc_client import ask
+from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_frames import VERSION
-from streamlog.host.peer_trust import LogLimit
 from streamlog.host.tls import Certificates
 from streamlog.model.settings.address import PORT_MAX
 

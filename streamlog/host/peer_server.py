@@ -29,6 +29,7 @@ from replication.ports import (
     StatusCode,
     StreamHandler,
 )
+from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_acceptor import Acceptor
 from streamlog.host.peer_frames import (
     SERVER_PREFACE,
@@ -39,7 +40,7 @@ from streamlog.host.peer_frames import (
     read_client_preface,
 )
 from streamlog.host.peer_protocol import PeerConnection
-from streamlog.host.peer_trust import FOR_REMOVED_NODES, CertificateRefused, LogLimit, PeerTrust
+from streamlog.host.peer_trust import FOR_REMOVED_NODES, CertificateRefused, PeerTrust
 from streamlog.host.tls import PeerTls
 
 STREAMS_MAX: Final = 1_000

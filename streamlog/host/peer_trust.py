@@ -17,14 +17,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_protocol import PeerConnection
 from streamlog.host.tls import Certificates, PeerTls, node_named
 
 FOR_REMOVED_NODES: Final = "/streamlog.cluster.v1.ClusterService/DescribeNode"
 """How a node learns that it was removed, and stops; it changes nothing."""
-LOG_WINDOW_S: Final = 10.0
-LOG_LINES_MAX: Final = 20
-"""About refused connections, in a window."""
 _PEM_BEGINNING: Final = b"-----BEGIN"
 
 _LOG = logging.getLogger(__name__)
@@ -39,23 +37,6 @@ class _Verified:
     node_id: int
     expires_at_ms: int
     ca: bytes
-
-
-class LogLimit:
-    """Strangers, and nodes that try again and again, must not fill the log."""
-
-    def __init__(self) -> None:
-        self._told: set[tuple[str, str]] = set()
-        self._until_s = 0.0
-
-    def allows(self, host: str, reason: str) -> bool:
-        """This is new in the window, and the window has room for it."""
-        if time.monotonic() >= self._until_s:
-            self._told, self._until_s = set(), time.monotonic() + LOG_WINDOW_S
-        if (host, reason) in self._told or len(self._told) >= LOG_LINES_MAX:
-            return False
-        self._told.add((host, reason))
-        return True
 
 
 class PeerTrust:

@@ -26,7 +26,7 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.cli.certs import authority, directory
 from streamlog.client.connections import grpc_transport
 from streamlog.cluster import calls
-from streamlog.host import peer_acceptor, peer_client, peer_server, peer_trust
+from streamlog.host import log_limit, peer_acceptor, peer_client, peer_server, peer_trust
 from streamlog.host.grpc_client import ask
 from streamlog.host.network import NodeAndClientListener, NodeNetwork
 from streamlog.host.peer_endpoints import ENDPOINT, OPENING_MAX, SERVICE
@@ -167,7 +167,7 @@ async def world(
     monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
-    monkeypatch.setattr(peer_trust, "LOG_WINDOW_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(log_limit, "LOG_WINDOW_S", 10 * PATIENCE_S)
     caplog.set_level(logging.INFO, "streamlog.host")
     errors: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
@@ -375,9 +375,9 @@ async def test_a_burst_of_calls_takes_turns(world: World, monkeypatch: pytest.Mo
 async def test_refusals_do_not_fill_the_log(world: World) -> None:
     """Neither from one address nor from many."""
     node = await world.node(1)
-    for host in (*[1] * 5, *range(2, 2 * peer_trust.LOG_LINES_MAX)):
+    for host in (*[1] * 5, *range(2, 2 * log_limit.LOG_LINES_MAX)):
         await answer(await node.connection(b"GET", local_addr=(f"127.0.0.{host}", 0)))
-        assert len(world.reasons()) == min(host, peer_trust.LOG_LINES_MAX)
+        assert len(world.reasons()) == min(host, log_limit.LOG_LINES_MAX)
 
 
 async def test_a_stream_too_many_is_told_so(world: World, monkeypatch: pytest.MonkeyPatch) -> None:

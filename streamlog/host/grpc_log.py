@@ -16,6 +16,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr
 from typing import Final
+from urllib.parse import unquote
 
 from streamlog.host.log_limit import LogLimit
 
@@ -25,6 +26,8 @@ LINE_CHARACTERS_MAX: Final = 1 << 16
 STOP_TIMEOUT_S: Final = 1.0
 _OF_GRPC = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
 _HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
+_ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
+"""Only the trace tells of it: gRPC's clients hang up without an alert when they distrust a CA."""
 _MEANINGS: Final = {
     "WRONG_VERSION_NUMBER": "the other side speaks clear text",
     "HTTP_REQUEST": "the other side speaks clear text",
@@ -41,6 +44,7 @@ def handshake_failures_logged() -> Iterator[None]:
         yield
         return
     os.environ[VERBOSITY] = "INFO"
+    os.environ["GRPC_TRACE"] = "handshaker"
     source, sink = os.pipe()
     os.set_blocking(sink, False)  # Rather lose a line than stop a thread of gRPC.
     # Never closed: a crash must find it, since what is in the pipe then is lost.
@@ -59,7 +63,7 @@ def handshake_failures_logged() -> Iterator[None]:
 
 
 def _read(source: int) -> None:
-    limit = LogLimit()
+    limit, abandoned = LogLimit(), LogLimit()
     with os.fdopen(source, errors="replace") as lines:
         while line := lines.readline(LINE_CHARACTERS_MAX):
             if not _OF_GRPC.match(line):
@@ -67,6 +71,8 @@ def _read(source: int) -> None:
                     _LOG.warning("native_output", extra={"line": line.strip()[:300]})
             elif (failed := _HANDSHAKE.search(line)) and limit.allows("", _reason(failed)):
                 _LOG.warning("tls_handshake_failed", extra={"reason": _reason(failed)})
+            elif (left := _ABANDONED.search(line)) and abandoned.allows(left[1], ""):
+                _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(left[1])})
 
 
 def _reason(failed: re.Match[str]) -> str:

@@ -167,6 +167,7 @@ async def test_bad_handshakes_are_refused_and_logged(node: Node, tmp_path: Path)
             await node.logs(f"tls_handshake_failed.*{reason}")
             assert await who(other) == "User:admin"
     assert await who_once(node.channel(ca=node.certs / "node-1/peer-ca.crt")) == "UNAVAILABLE"
+    await node.logs("tls_handshake_abandoned.*peer=127.0.0.1")
     assert await who_once(node.channel(node.mutual, tmp_path / "nobody")) == "AUTHENTICATION_FAILED"
     assert await who_once(node.channel(pair=node.admin_pair)) == "AUTHENTICATION_REQUIRED"
 

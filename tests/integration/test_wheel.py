@@ -33,10 +33,12 @@ PACKAGES = ("streamlog", "replication", "consumer_groups")
 TAKEN = ("replication/__init__.py", "consumer_groups/__init__.py", "queue.py")
 """Modules of a user, with names that are a part's of streamlog or the standard library's."""
 SERVER_MODULES = {
+    "cryptography": "cryptography",
     "grpcio-health-checking": "grpc_health",
     "grpcio-reflection": "grpc_reflection",
     "prometheus-client": "prometheus_client",
     "pydantic": "pydantic",
+    "pyjwt": "jwt",
     "rich": "rich",
     "typer": "typer",
     "uvloop": "uvloop",

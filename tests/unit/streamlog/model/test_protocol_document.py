@@ -22,6 +22,7 @@ from streamlog.model.settings.topic import BATCH_BYTES_MAX, TOPIC_SETTINGS, Topi
 from streamlog.storage.segments import log_state
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1 import (
+    access_service_pb2,
     admin_service_pb2,
     batch_pb2,
     error_pb2,
@@ -35,6 +36,7 @@ PAGE = (Path(__file__).parents[4] / "docs" / "protocol.md").read_text()
 FILES: list[FileDescriptor] = [
     module.DESCRIPTOR
     for module in (
+        access_service_pb2,
         admin_service_pb2,
         batch_pb2,
         error_pb2,
@@ -45,6 +47,19 @@ FILES: list[FileDescriptor] = [
     )
 ]
 OTHER_NAMES = {
+    "access_service.proto",
+    "authorization: Bearer TOKEN",
+    "Check",
+    "exp",
+    "grpc-mtls",
+    "SCRAM-SHA-256",
+    "SCRAM-SHA-512",
+    "slk_…",
+    "streamlog dev --secure",
+    "n,,n=USER,r=NONCE",
+    "r=…,s=SALT,i=ITERATIONS",
+    "c=biws,r=…,p=PROOF",
+    "v=SIGNATURE",
     "__consumer_offsets",
     "batch.proto",
     "grpc.health.v1.Health",

@@ -9,6 +9,7 @@ as soon as all nodes know it. Until then every node can go back to the release b
 | 1 | the first | what that one had |
 | 2 | the next | addresses of further listeners, in the registrations of nodes |
 | 3 | the next | users, API keys, roles, ACLs and quotas |
+| 4 | the next | batches in Kafka's format, groups of Kafka's clients |
 
 A new cluster begins with the newest version that its first node knows.
 """
@@ -18,5 +19,6 @@ from typing import Final
 FIRST: Final = 1
 LISTENERS: Final = 2
 ACCESS: Final = 3
-NEWEST: Final = 3
+KAFKA: Final = 4
+NEWEST: Final = 4
 """That this software knows. What is new asks `MetadataState.cluster_version`."""

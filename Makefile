@@ -11,7 +11,7 @@ JOBS ?= 2
 # How often a test that failed is tried again; each that needed it is named at the end.
 RERUNS ?= 0
 
-.PHONY: help install proto proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
+.PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
   test-faults test-simulated test-exhaustive test-engines wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
@@ -40,6 +40,9 @@ proto: install  ## Generate Python, the API reference and test vectors from prot
 	$(BIN)/python -m contract.mapping
 	$(BIN)/python -m contract.reference > docs/api.md.new && mv docs/api.md.new docs/api.md
 	$(BIN)/python -m contract.vectors
+
+kafka-protocol: install  ## Generate streamlog/kafka/messages from Kafka's schemas; needs Maven.
+	$(BIN)/python -m contract.kafka
 
 BUF := $(CURDIR)/var/buf/node_modules/.bin/buf
 BUF_VERSION := 1.75.0

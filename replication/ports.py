@@ -13,7 +13,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
-from typing import Protocol
+from typing import Protocol, TypeVar, runtime_checkable
+
+ResultT = TypeVar("ResultT")
 
 
 class Clock(Protocol):
@@ -263,6 +265,15 @@ class ServerStream(Protocol):
         ...
 
 
+@runtime_checkable
+class FramedStream(ServerStream, Protocol):
+    """A stream whose handler bounds the messages itself: it peeks once before each `receive`."""
+
+    async def peek(self, count: int) -> tuple[int, bytes] | None:
+        """Length and first `count` bytes of the next message, before the rest is read."""
+        ...
+
+
 UnaryHandler = Callable[[Call, bytes], Awaitable[bytes]]
 StreamHandler = Callable[[ServerStream], Awaitable[None]]
 """Returning ends the call with OK, raising CallFailed with its status; a call that the client
@@ -354,6 +365,14 @@ class Network(Protocol):
         ...
 
 
+class Worker:
+    """Computes what would hold up the loop. This one does it in place, as the simulator needs."""
+
+    async def run(self, work: Callable[[], ResultT]) -> ResultT:
+        """`work` shares nothing that changes. It may go on after the wait was cancelled."""
+        return work()
+
+
 @dataclass(frozen=True, slots=True)
 class Ports:
     """All of the world that a node sees."""
@@ -362,3 +381,4 @@ class Ports:
     disk: Disk
     network: Network
     random: Random
+    worker: Worker = Worker()

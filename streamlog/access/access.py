@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from replication.ports import Clock, Random
+from replication.ports import Clock, Random, Worker
 from replication.transport.tasks import TaskOwner
 from streamlog.access.audit import JOIN_MS, Audit
 from streamlog.access.authenticator import Authenticator
@@ -15,6 +16,7 @@ from streamlog.access.control import AccessControl
 from streamlog.access.login import Logins
 from streamlog.access.ports import AccessPorts
 from streamlog.access.quotas import Quotas
+from streamlog.access.session import Session
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.metadata.records import AlterAccess
@@ -40,6 +42,7 @@ class Access:
         cluster: Cluster,
         clock: Clock,
         random: Random,
+        worker: Worker,
         ports: AccessPorts,
         on_failure: Callable[[Exception], None],
     ) -> None:
@@ -51,10 +54,10 @@ class Access:
         self._authenticator = Authenticator(view, clock, random, ports, self._audit)
         self._tasks = TaskOwner(self._task_failed)
         self.quotas = Quotas(view, clock)
-        self.logins = Logins(settings, view, random, self._authenticator, self._audit)
-        self.control = AccessControl(
-            config.authentication, view, self._authenticator, self.quotas, self._audit
-        )
+        self.logins = Logins(settings, view, random, worker, self._authenticator, self._audit)
+        parts = (config.authentication, view, self._authenticator, self.quotas, self._audit)
+        self.control = AccessControl(*parts)
+        self.session = partial(Session, *parts)
 
     async def start(self) -> None:
         """Returns when users can log in."""

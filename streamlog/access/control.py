@@ -105,10 +105,15 @@ class AccessControl:
 
     async def _enter(self, rule: Rule, call: Call, size_bytes: int) -> tuple[Call, UserPermit]:
         """The call as its handler gets it. Raises StreamlogError."""
-        identity = await self._authenticator.identify(call)
+        if isinstance(call.permit, UserPermit):  # Part of a call of a `Session`, which counted it.
+            identity, is_counted = call.permit.identity, True
+            self._authenticator.verify(call, identity)
+        else:
+            identity, is_counted = await self._authenticator.identify(call), False
         user, quotas = identity.user, self._quotas
         if quotas.apply_to(user):
-            await quotas.take_soon(user, Usage.CALL, 1)
+            if not is_counted:
+                await quotas.take_soon(user, Usage.CALL, 1)
             if rule.usage is Usage.CHANGE:
                 await quotas.take_soon(user, Usage.CHANGE, 1)
             elif rule.usage is Usage.PRODUCE and size_bytes:

@@ -1,4 +1,4 @@
-"""The Login stream: SCRAM, and a session token for it.
+"""Logins: those of the Login stream, and the steps that Kafka's SASL is made of.
 
 An unknown user goes through the same steps as a known one, and gets the same answer after the same
 pause. A failed login keeps its place for that pause even when the caller hangs up, which bounds how
@@ -8,16 +8,30 @@ fast an address can guess.
 from __future__ import annotations
 
 import asyncio
+import hmac
 from collections import Counter
-from typing import Final
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, NoReturn
 
-from replication.ports import Random, ServerStream
+from replication.ports import Call, Random, ServerStream, Worker
 from streamlog.access.audit import Audit, address_of
 from streamlog.access.authenticator import Authenticator, Identity
 from streamlog.cluster.calls import decoded, to_call_failed
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import USER
-from streamlog.model.access.scram import MECHANISMS, ScramFailed, ScramServer, decoy
+from streamlog.model.access.scram import (
+    MECHANISMS,
+    SHA_256,
+    SHA_512,
+    ScramCredential,
+    ScramFailed,
+    ScramServer,
+    decoy,
+    derive,
+)
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
@@ -30,84 +44,151 @@ FAILURE_PAUSE_MS: Final = 100
 NONCE_BYTES: Final = 24
 
 
+@dataclass(frozen=True, slots=True)
+class Challenge:
+    """A SCRAM exchange that waits for the client's proof."""
+
+    scram: ScramServer
+    credential: ScramCredential
+    message: bytes
+    """The server-first-message."""
+
+
 class Logins:
-    """Serves Login."""
+    """Of one node. Refusals of the steps are StreamlogError, and are audited."""
 
     def __init__(
         self,
         settings: LiveSettings,
         view: ClusterView,
         random: Random,
+        worker: Worker,
         authenticator: Authenticator,
         audit: Audit,
     ) -> None:
         self._settings, self._view, self._random = settings, view, random
         self._authenticator, self._audit = authenticator, audit
+        self._worker = worker
+        self._deriving = asyncio.Lock()
+        """One password at a time: strangers must not occupy the worker."""
         self._open: Counter[str] = Counter()
         """By address."""
 
     async def serve(self, stream: ServerStream) -> None:
-        """One exchange. Raises CallFailed."""
+        """The Login stream: SCRAM, and a session token for it. Raises CallFailed."""
         try:
             self._authenticator.check_ready()
-            await stream.send((await self._limited(stream)).SerializeToString())
+            with self.limited(stream.call):
+                async with asyncio.timeout(TIMEOUT_MS / 1_000):
+                    response = await self._exchange(stream)
+        except TimeoutError:
+            why = f"the login took more than {TIMEOUT_MS} ms"
+            late = self._authenticator.refusal(stream.call, why, told=Reason.SESSION_EXPIRED)
+            raise to_call_failed(late) from None
         except StreamlogError as error:
             raise to_call_failed(error) from None
+        await stream.send(response.SerializeToString())
 
-    async def _limited(self, stream: ServerStream) -> LoginResponse:
-        call, address = stream.call, address_of(stream.call)
-        if self._open[address] >= LOGINS_PER_ADDRESS_MAX or self._open.total() >= LOGINS_MAX:
+    async def room_for(self, call: Call) -> None:
+        """Wait until `limited` takes it: for clients that can not be told to try again."""
+        while self._is_full(address_of(call)):
+            await asyncio.sleep(FAILURE_PAUSE_MS / 1_000)
+
+    @contextmanager
+    def limited(self, call: Call) -> Iterator[None]:
+        """A place among the logins under way; every `by_…` needs one."""
+        if self._is_full(address := address_of(call)):
             why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} an address, {LOGINS_MAX} in all"
             self._audit.refusal("login_refused", call, "", why)
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=FAILURE_PAUSE_MS)
         self._open[address] += 1
         held_s = FAILURE_PAUSE_MS / 1_000
         try:
-            async with asyncio.timeout(TIMEOUT_MS / 1_000):
-                response = await self._exchange(stream)
+            yield
             held_s = 0
-            return response
-        except TimeoutError:
-            why = f"the login took more than {TIMEOUT_MS} ms"
-            raise self._authenticator.refusal(call, why, told=Reason.SESSION_EXPIRED) from None
         finally:
             asyncio.get_running_loop().call_later(held_s, self._release, address)
+
+    def challenge(self, call: Call, mechanism: str, client_first: bytes) -> Challenge:
+        """The first step of SCRAM."""
+        try:
+            scram = ScramServer(client_first)
+        except ScramFailed as error:
+            raise self._authenticator.refusal(call, str(error)) from None
+        credential = self._credential(scram.user, mechanism)
+        nonce = self._random.getrandbits(8 * NONCE_BYTES).to_bytes(NONCE_BYTES)
+        return Challenge(scram, credential, scram.first(credential, nonce))
+
+    async def by_proof(
+        self, call: Call, challenge: Challenge, client_final: bytes
+    ) -> tuple[Identity, bytes]:
+        """The second step of SCRAM; with the server-final-message."""
+        user, credential = challenge.scram.user, challenge.credential
+        try:
+            final = challenge.scram.final(client_final)
+        except ScramFailed as error:
+            await self._refuse(call, user, credential, str(error), _pause_end())
+        return self._accepted(call, Identity(user, credential.mechanism, credential)), final
+
+    async def by_password(self, call: Call, user: str, password: str) -> Identity:
+        """Of a client that sends the password itself."""
+        has_short = self._authenticator.credential_of(user, SHA_256) is not None
+        stored = self._credential(user, SHA_256 if has_short else SHA_512)
+        work = partial(derive, stored.mechanism, password, stored.salt, stored.iterations)
+        async with self._deriving:
+            answer_at = _pause_end()  # It hides which credential was tried.
+            derived = await self._worker.run(work)
+        if not hmac.compare_digest(derived.stored_key, stored.stored_key):
+            await self._refuse(call, user, stored, "wrong password", answer_at)
+        return self._accepted(call, Identity(user, "PLAIN", stored))
+
+    async def by_token(self, call: Call, token: str) -> Identity:
+        """Of a client that sends its token once, not with every call."""
+        return await self._authenticator.identify(replace(call, authorization=f"Bearer {token}"))
+
+    def _is_full(self, address: str) -> bool:
+        return self._open[address] >= LOGINS_PER_ADDRESS_MAX or self._open.total() >= LOGINS_MAX
 
     def _release(self, address: str) -> None:
         self._open[address] -= 1
         if not self._open[address]:
             del self._open[address]
 
+    def _credential(self, user: str, mechanism: str) -> ScramCredential:
+        state = self._view.state
+        made_up = decoy(mechanism, user, state.decoy_key if state else b"")
+        return self._authenticator.credential_of(user, mechanism) or made_up
+
+    def _accepted(self, call: Call, identity: Identity) -> Identity:
+        self._authenticator.verify(call, identity)
+        self._audit.login(call, USER + identity.user, identity.mechanism, "")
+        return identity
+
+    async def _refuse(
+        self, call: Call, user: str, tried: ScramCredential, why: str, answer_at: float
+    ) -> NoReturn:
+        if self._authenticator.credential_of(user, tried.mechanism) is None:
+            # The name is not logged: it may be a password, mistyped.
+            user, why = "", "no user of that name has a password"
+        refusal = self._authenticator.refusal(call, why, user)
+        await asyncio.sleep(answer_at - asyncio.get_running_loop().time())
+        raise refusal from None
+
     async def _exchange(self, stream: ServerStream) -> LoginResponse:
-        call, authenticator = stream.call, self._authenticator
         first = decoded(LoginRequest, await stream.receive() or b"")
         if (mechanism := first.mechanism) not in MECHANISMS:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"mechanism is {mechanism[:20]!r}, it must be {' or '.join(MECHANISMS)}",
             )
-        try:
-            scram = ScramServer(first.message)
-        except ScramFailed as error:
-            raise authenticator.refusal(call, str(error)) from None
-        user, state = scram.user, self._view.state
-        made_up = decoy(mechanism, user, state.decoy_key if state else b"")
-        credential = authenticator.credential_of(user, mechanism) or made_up
-        nonce = self._random.getrandbits(8 * NONCE_BYTES).to_bytes(NONCE_BYTES)
-        await stream.send(LoginResponse(message=scram.first(credential, nonce)).SerializeToString())
-        try:
-            final = scram.final(decoded(LoginRequest, await stream.receive() or b"").message)
-        except ScramFailed as error:
-            loop = asyncio.get_running_loop()
-            answer_at = loop.time() + FAILURE_PAUSE_MS / 1_000
-            if credential is made_up:  # The name is not logged: it may be a password, mistyped.
-                refusal = authenticator.refusal(call, "no user of that name has a password")
-            else:
-                refusal = authenticator.refusal(call, str(error), user)
-            await asyncio.sleep(answer_at - loop.time())
-            raise refusal from None
-        authenticator.verify(call, Identity(user, mechanism, credential))
-        self._audit.login(call, USER + user, mechanism, "")
+        challenge = self.challenge(stream.call, mechanism, first.message)
+        await stream.send(LoginResponse(message=challenge.message).SerializeToString())
+        second = decoded(LoginRequest, await stream.receive() or b"")
+        identity, final = await self.by_proof(stream.call, challenge, second.message)
         lifetime_ms = self._settings.now.session_lifetime_ms
-        token = authenticator.session_token(user, credential, lifetime_ms)
+        token = self._authenticator.session_token(identity.user, challenge.credential, lifetime_ms)
         return LoginResponse(message=final, session_token=token, lifetime_ms=lifetime_ms)
+
+
+def _pause_end() -> float:
+    return asyncio.get_running_loop().time() + FAILURE_PAUSE_MS / 1_000

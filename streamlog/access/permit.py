@@ -60,7 +60,7 @@ class UserPermit(Permit):
     def watch(self, changed: Callable[[], None]) -> None:
         self._changed = changed
 
-    def check_request(self, request: Message) -> None:
+    def check_request(self, request: object) -> None:
         """Raises unless the user has all that the rule needs for it."""
         for right in self._rule.needs:
             if resources := _resources(right, request):
@@ -131,7 +131,7 @@ class UserPermit(Permit):
         )
 
 
-def _resources(right: Right, request: Message) -> list[str | int]:
+def _resources(right: Right, request: object) -> list[str | int]:
     """That the request names for this right, each once."""
     if not right.field:
         return [ANY]
@@ -146,7 +146,7 @@ def _resources(right: Right, request: Message) -> list[str | int]:
     return list(dict.fromkeys(values))
 
 
-def _values(message: Message, name: str) -> Iterable[Any]:
+def _values(message: Any, name: str) -> Iterable[Any]:
     value = getattr(message, name)
     if isinstance(value, Message):
         return (value,) if message.HasField(name) else ()

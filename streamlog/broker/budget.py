@@ -10,7 +10,7 @@ class ByteBudget:
     """Bytes that may be held at a time.
 
     Invariant: `used` is at most `limit`, except that one request larger than the limit is let
-    through when nothing else is held (else it could never be served).
+    through when nothing else is held (else it could never be served), and after `overdraw`.
     Invariant: waiters are served in the order they came, so that no stream starves.
     """
 
@@ -41,6 +41,15 @@ class ByteBudget:
             else:
                 self._wake()
             raise
+
+    def overdraw(self, size: int) -> None:
+        """Count bytes that are held already, whether they fit or not."""
+        self.used += size
+
+    @property
+    def has_waiters(self) -> bool:
+        """Somebody needs what others hold."""
+        return bool(self._waiters)
 
     def set_limit(self, limit: int) -> None:
         """From now on; what is taken already stays taken."""

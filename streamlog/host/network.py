@@ -3,7 +3,7 @@
 | port | who calls | what it answers |
 |---|---|---|
 | `bind` | clients | every service that is not for nodes only; `PeerEndpoint`: where the other port is |
-| `listeners` | clients | the same without `PeerEndpoint` |
+| `listeners` | clients | the same without `PeerEndpoint`; or Kafka's protocol |
 | `peer.port` | nodes | every service, by the protocol of docs/peer-streams.md |
 
 Bytes go in and come out, no serializer and no copy of a payload in between.
@@ -33,6 +33,7 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.host import grpc_server
 from streamlog.host.grpc_options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX, MESSAGE_SLACK_BYTES
 from streamlog.host.grpc_server import GrpcListener, split_address
+from streamlog.host.kafka_server import KafkaListener
 from streamlog.host.peer_client import PeerChannel
 from streamlog.host.peer_endpoints import ENDPOINT, SERVICE, Endpoints
 from streamlog.host.peer_frames import VERSION
@@ -84,10 +85,16 @@ class NodeNetwork:
 
     async def listen(
         self, address: str, services: Sequence[Service], name: str = CLIENTS
-    ) -> GrpcListener | NodeAndClientListener:
+    ) -> GrpcListener | NodeAndClientListener | KafkaListener:
         """As the port says; an OSError about the port for nodes names it and its setting."""
         if name == CLIENTS:
             return await self._listen_to_all(address, services)
+        for each in self._config.listeners:
+            if each.name == name and each.is_kafka:
+                tls = self.certificates.for_listeners
+                kafka = KafkaListener(each, services, self._config, self._connections_max, tls)
+                await kafka.listen(address)
+                return kafka
         return await self._listen_to_clients(address, services, name)
 
     async def _listen_to_clients(

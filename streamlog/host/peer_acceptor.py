@@ -13,6 +13,7 @@ import asyncio
 import errno
 import logging
 import socket
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -27,7 +28,7 @@ HANDSHAKES_PER_ADDRESS_MAX: Final = 128
 _ACCEPTS_PER_TURN: Final = 8
 """Then the loop does other work: a handshake costs it about a millisecond."""
 _ACCEPT_PAUSE_S: Final = 0.1
-_TLS_HANDSHAKE: Final = b"\x16"
+TLS_HANDSHAKE: Final = b"\x16"
 """RFC 8446 §5.1."""
 _BACKLOG: Final = 1_024
 _PORT_ATTEMPTS: Final = 16
@@ -35,17 +36,11 @@ _PORT_ATTEMPTS: Final = 16
 _LOG = logging.getLogger(__name__)
 
 
-class Acceptor:
+class Acceptor(ABC):
     """Invariant: a socket that was accepted belongs to a task here, to a transport, or is closed."""
 
-    def __init__(
-        self,
-        trust: PeerTrust,
-        timeout_ms: int,
-        protocol: Callable[[PeerTls | None], asyncio.Protocol],
-    ) -> None:
-        """`protocol` makes what takes a connection over: one with that TLS, or in clear text."""
-        self._trust, self._timeout_ms, self._protocol = trust, timeout_ms, protocol
+    def __init__(self, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
         self._loop = asyncio.get_running_loop()
         self._sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -80,10 +75,13 @@ class Acceptor:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
+    @abstractmethod
     def refused(self, host: str, reason: str) -> None:
         """Tell the operator."""
-        if self._log_limit.allows(host, reason):
-            _LOG.warning("peer_tls_refused", extra={"peer": host, "reason": reason})
+
+    @abstractmethod
+    async def _connect(self, accepted: socket.socket, host: str) -> None:
+        """Detach the socket and give it to a transport; else it is closed. Raises OSError."""
 
     def _watch(self, bound: socket.socket) -> None:
         if bound in self._sockets:
@@ -125,18 +123,7 @@ class Acceptor:
     async def _shake_hands(self, accepted: socket.socket, host: str) -> None:
         try:
             async with asyncio.timeout(self._timeout_ms / 1_000):
-                first = None if self._trust.tls is None else await self._first_byte(accepted)
-                if first == b"":
-                    return  # a probe of the port
-                tls = self._trust.tls if first == _TLS_HANDSHAKE else None
-                if tls is None and self._trust.required:
-                    self.refused(host, "it speaks clear text, and peer.tls is required")
-                    return
-                await self._loop.connect_accepted_socket(
-                    partial(self._protocol, tls),
-                    socket.socket(fileno=accepted.detach()),
-                    ssl=None if tls is None else tls.server,
-                )
+                await self._connect(accepted, host)
         except TimeoutError:
             self.refused(host, f"no handshake within {self._timeout_ms} ms (handshake.timeout.ms)")
         except ConnectionError:
@@ -153,6 +140,38 @@ class Acceptor:
         finally:
             self._loop.remove_reader(accepted.fileno())
         return accepted.recv(1, socket.MSG_PEEK)
+
+
+class PeerAcceptor(Acceptor):
+    """Of the port for nodes."""
+
+    def __init__(
+        self,
+        trust: PeerTrust,
+        timeout_ms: int,
+        protocol: Callable[[PeerTls | None], asyncio.Protocol],
+    ) -> None:
+        """`protocol` makes what takes a connection over: one with that TLS, or in clear text."""
+        super().__init__(timeout_ms)
+        self._trust, self._protocol = trust, protocol
+
+    def refused(self, host: str, reason: str) -> None:
+        if self._log_limit.allows(host, reason):
+            _LOG.warning("peer_tls_refused", extra={"peer": host, "reason": reason})
+
+    async def _connect(self, accepted: socket.socket, host: str) -> None:
+        first = None if self._trust.tls is None else await self._first_byte(accepted)
+        if first == b"":
+            return  # a probe of the port
+        tls = self._trust.tls if first == TLS_HANDSHAKE else None
+        if tls is None and self._trust.required:
+            self.refused(host, "it speaks clear text, and peer.tls is required")
+            return
+        await self._loop.connect_accepted_socket(
+            partial(self._protocol, tls),
+            socket.socket(fileno=accepted.detach()),
+            ssl=None if tls is None else tls.server,
+        )
 
 
 async def _bound(host: str, port: int) -> list[socket.socket]:

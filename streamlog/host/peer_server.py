@@ -30,7 +30,7 @@ from replication.ports import (
     StreamHandler,
 )
 from streamlog.host.log_limit import LogLimit
-from streamlog.host.peer_acceptor import Acceptor
+from streamlog.host.peer_acceptor import PeerAcceptor
 from streamlog.host.peer_frames import (
     SERVER_PREFACE,
     FrameType,
@@ -237,7 +237,7 @@ class NodeListener:
         self.handlers = handlers
         self.message_bytes_max = message_bytes_max
         self.trust = trust
-        self.acceptor = Acceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
+        self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
         self.log_limit = LogLimit()
         self.listener_id = secrets.randbits(64)
         """Callers give it: a port may belong to another node by the time they come."""

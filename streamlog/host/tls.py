@@ -66,6 +66,8 @@ class ListenerTls(KeyPair):
     client_ca: bytes = field(repr=False)
     context: ssl.SSLContext = field(compare=False)
     """Of a server that asks for no certificate."""
+    mutual: ssl.SSLContext = field(compare=False)
+    """Of one that demands a certificate of `client_ca`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +169,10 @@ def load_listener_tls(config: NodeConfig) -> ListenerTls:
         client.verify_mode = ssl.CERT_NONE  # only the trial uses it
     files.try_handshake(server, client)
     client_cas = _certificates("tls.client.ca.file", config.tls_client_ca_file)
-    return ListenerTls(*files.key_pair(), _pem(client_cas), server)
+    mutual = files.context(ssl.PROTOCOL_TLS_SERVER, client_cas)
+    mutual.verify_mode, mutual.num_tickets = ssl.CERT_REQUIRED, 0
+    mutual.options |= ssl.OP_NO_TICKET
+    return ListenerTls(*files.key_pair(), _pem(client_cas), server, mutual)
 
 
 def load_peer_tls(config: NodeConfig) -> PeerTls:
@@ -238,7 +243,8 @@ class _Files:
         ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_BEFORE_SHARE)
         return _pem(self.chain), self._key, _pem(self.cas), ends_ms, ends_ms - ahead_ms
 
-    def context(self, side: int) -> ssl.SSLContext:
+    def context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
+        cas = self.cas if cas is None else cas
         context = ssl.SSLContext(side)
         context.check_hostname = False
         context.verify_flags |= (
@@ -248,8 +254,8 @@ class _Files:
             # `ssl` takes no key from memory. Should the files change in between, the next reload
             # finds them changed. Without a password it would ask the terminal for one.
             context.load_cert_chain(self._cert_file, self._key_file, password=b"")
-            if self.cas:
-                context.load_verify_locations(cadata=_pem(self.cas).decode())
+            if cas:
+                context.load_verify_locations(cadata=_pem(cas).decode())
         except OSError as error:
             why = f"does not go with the key in {self._key_file}: {reason_of(error)}"
             raise self.unusable(why) from error

@@ -11,7 +11,8 @@ services, so their number is fixed.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -79,6 +80,20 @@ class CallGate:
             },
             admit=None if service.admit is None else partial(self._admit, service.admit),
         )
+
+    @contextmanager
+    def counting(self, name: str, *, stream: bool = False) -> Iterator[None]:
+        """Count a call of Kafka's protocol, whose connection bounds it and finds its handler."""
+        methods = self._counters.streams if stream else self._counters.unary
+        counters = methods.get(name) or methods.setdefault(name, MethodCounters())
+        began_ms = self._begin(counters)
+        try:
+            yield
+        except StreamlogError as error:
+            self._counters.refused(name, error.reason.name)
+            raise
+        finally:
+            self._end(counters, began_ms)
 
     async def _admit(self, admit: Callable[[Call], Awaitable[bool]], call: Call) -> bool:
         try:

@@ -173,7 +173,9 @@ class Member:
             on_failure=on_failure,
         )
         consumer_groups = Groups(settings, cluster, groups, codec, clock)
-        access = Access(settings, cluster, clock, ports.random, access_ports, on_failure)
+        access = Access(
+            settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
+        )
         broker = build_broker(
             settings,
             groups,

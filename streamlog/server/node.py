@@ -13,6 +13,7 @@ nothing below, touches the world in another way.
 | replay the consumer groups held here | end the streams of their members |
 | open the public services, those for single records last | refuse calls |
 | learn what was revoked meanwhile, let users log in | refuse logins |
+| listen to Kafka's clients | close their connections |
 | healthy | not healthy, first of all; then hand leaderships over |
 
 The listener is up before the cluster is joined, because nodes find each other through it.
@@ -41,7 +42,7 @@ from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.address import CLIENTS
+from streamlog.model.settings.address import CLIENTS, ListenerConfig
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.server.calls import CallGate
@@ -285,8 +286,9 @@ class Node:
         ]
         undo.push_async_callback(self._stop_listening)
         for each in self.settings.now.client_listeners:
-            listener = await self._ports.network.listen(each.bind, guarded, each.name)
-            self._listeners[each.name] = listener
+            if not each.is_kafka:
+                listener = await self._ports.network.listen(each.bind, guarded, each.name)
+                self._listeners[each.name] = listener
         undo.push_async_callback(member.cluster.stop)
         await member.cluster.start()
         invariant(identity.cluster_id != BLANK, "a blank node took part")
@@ -300,6 +302,37 @@ class Node:
         await member.gateway.start()
         undo.push_async_callback(member.access.stop)
         await member.access.start()
+        if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:
+            await self._serve_kafka(kafka, member, gate)
+
+    async def _serve_kafka(
+        self, listeners: list[ListenerConfig], member: Member, gate: CallGate
+    ) -> None:
+        # Other nodes start without these modules.
+        from streamlog.kafka.api import Parts
+        from streamlog.kafka.service import KafkaService
+
+        ports = self._ports
+        parts = Parts(
+            self.settings,
+            member.cluster,
+            member.groups,
+            member.consumer_groups,
+            member.broker,
+            member.clock,
+            ports.random,
+            ports.network,
+            ports.worker,
+            self.counters.broker,
+        )
+        kafka = KafkaService(parts, member.access, gate.counting)
+        watching = TaskOwner(self._task_failed)
+        watching.start(kafka.watch(), "Kafka connections")
+        self._undo.push_async_callback(watching.stop)
+        for each in listeners:
+            listener = await ports.network.listen(each.bind, [kafka.service()], each.name)
+            self._listeners[each.name] = listener
+            self._undo.push_async_callback(listener.close, 0)
 
     async def _stop_listening(self) -> None:
         listeners = self._listeners.values()

@@ -33,6 +33,7 @@ NODE_PACKAGES = (
     "streamlog/broker",
     "streamlog/groups",
     "streamlog/gateway",
+    "streamlog/kafka",
     "streamlog/server",
 )
 """What the simulator runs: asyncio is allowed, the world is not."""

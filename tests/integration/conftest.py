@@ -60,6 +60,17 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         cluster.kill_all()
 
 
+@pytest.fixture(scope="session")
+def kafka_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """One open node for all tests with Kafka's clients; each has topics and groups of its own."""
+    cluster = LocalCluster(tmp_path_factory.mktemp("kafka"), nodes=1, kafka=True)
+    try:
+        asyncio.run(cluster.start())
+        yield cluster
+    finally:
+        cluster.kill_all()
+
+
 @pytest.fixture
 def topic(bootstrap: str, request: pytest.FixtureRequest) -> str:
     """One partition, named after the test; another one when the test is tried again."""

@@ -35,6 +35,7 @@ HEALTH_TIMEOUT_MS = 1_000.0
 LOG_LINES_SHOWN = 5
 RESERVE, RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
 """Of several nodes on one disk; a reserve is a real file."""
+LISTENERS = "STREAMLOG_LISTENERS"
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
 ADMIN = "admin"
@@ -77,16 +78,24 @@ class LocalCluster:
     `node-1.pid`, ..."""
 
     def __init__(
-        self, directory: Path, nodes: int, ports: Sequence[int] = (), *, secure: bool = False
+        self,
+        directory: Path,
+        nodes: int,
+        ports: Sequence[int] = (),
+        *,
+        secure: bool = False,
+        kafka: bool = False,
     ) -> None:
         """`ports`: of the nodes in order, and as many above the last one for what operators ask
         them; free ones are chosen when none are given. `secure`: with TLS, logins and audit files;
-        `start` makes certificates and the admin's password where there are none."""
-        chosen = list(ports) or free_ports(2 * nodes)[:nodes]
+        `start` makes certificates and the admin's password where there are none. `kafka`: with
+        listeners for Kafka's clients, on the ports above those for operators."""
+        chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
         self.operations = {n: f"{HOST}:{chosen[nodes - 1] + n}" for n in range(1, nodes + 1)}
         """Where the nodes answer /metrics, /healthz and /readyz."""
+        self.kafka = {n: f"{HOST}:{chosen[nodes - 1] + nodes + n}" for n in self.addresses if kafka}
         self.secure = secure
         self.certs = directory / "certs"
         self.ca_file = self.certs / "ca.crt"
@@ -99,6 +108,11 @@ class LocalCluster:
     def bootstrap(self) -> str:
         """Addresses of all nodes, for clients."""
         return ",".join(self.addresses.values())
+
+    @property
+    def kafka_bootstrap(self) -> str:
+        """The same for Kafka's clients."""
+        return ",".join(self.kafka.values())
 
     @property
     def data_directories(self) -> list[Path]:
@@ -179,9 +193,16 @@ class LocalCluster:
             "STREAMLOG_AUDIT_FILE": str(self.audit_file_of(node)),
         }
 
+    def _listeners_of(self, node: int) -> dict[str, str]:
+        """Those of the environment stay."""
+        if not self.kafka:
+            return {}
+        own = f"kafka={'kafka-tls' if self.secure else 'kafka'}@{self.kafka[node]}"
+        return {LISTENERS: f"{own},{os.environ.get(LISTENERS, '')}".rstrip(",")}
+
     def _refuse_ports_in_use(self) -> None:
         """Another cluster would answer there for nodes of this one that are about to fail."""
-        for address in (*self.addresses.values(), *self.operations.values()):
+        for address in (*self.addresses.values(), *self.operations.values(), *self.kafka.values()):
             if not _is_free(int(address.rpartition(":")[2])):
                 raise CommandFailed(
                     f"the address {address} is in use by another process; is another cluster "
@@ -265,7 +286,12 @@ class LocalCluster:
                     *(["--bootstrap"] if node in voters else []),
                     "--stop-with-input",
                 ],
-                env={RESERVE: RESERVE_BYTES, **os.environ, **self._security_of(node)},
+                env={
+                    RESERVE: RESERVE_BYTES,
+                    **os.environ,
+                    **self._security_of(node),
+                    **self._listeners_of(node),
+                },
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,

@@ -29,6 +29,7 @@ from streamlog.host.process import (
 )
 from streamlog.host.secret_file import unusable
 from streamlog.host.tls import Certificates
+from streamlog.host.worker import ThreadWorker
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
 from streamlog.model.settings.node import NodeConfig
@@ -86,7 +87,7 @@ async def _serve(
         )
         certificates = network.certificates
         # Nonces and keys are drawn from it, too.
-        ports = Ports(clock=RealClock(), disk=disk, network=network, random=random.SystemRandom())
+        ports = Ports(RealClock(), disk, network, random.SystemRandom(), ThreadWorker())
         async with access_ports(config) as access:
             node = build_node(config, ports, access)
             node.problems.security = certificates.describe

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from streamlog.model.access.rules import RULES, Right, Usage
+from streamlog.model.access.rules import KAFKA_RULES, RULES, Right, Usage
 
 _HEAD = """# Who may call what
 
@@ -17,13 +17,16 @@ stale. [security.md](security.md) says how rights are granted. Nodes may call ev
 - **Needs**: without one of these the call is refused. The field of the request names the resource.
 - **For each entry**: an entry without this right is refused alone, or left out of the answer.
 - **Quota**: what counts besides `calls_per_second`. Changes are written to the audit log.
+
+An API of Kafka that does the work of a native method, as CreateTopics that of CreateTopic, is also under
+that method's rule.
 """
 
 
 def render() -> str:
     """The page."""
     lines = [_HEAD]
-    for service, rules in RULES.items():
+    for service, rules in {**RULES, "Kafka": KAFKA_RULES}.items():
         lines += [f"## {service}", "", "| method | for | needs | for each entry | quota |"]
         lines.append("|---|---|---|---|---|")
         for method, rule in rules.items():

@@ -153,3 +153,45 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
 }
 """By service and method."""
+
+_NATIVE = Rule()
+"""The handler calls methods of the table above as the user."""
+_MEMBER = Rule((_group(_READ, "group_id"),))
+
+KAFKA_RULES: Final[Mapping[str, Rule]] = {
+    "ApiVersions": _ANYBODY,
+    "SaslHandshake": _ANYBODY,
+    "SaslAuthenticate": _ANYBODY,
+    "Produce": _WRITE,
+    "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
+    "ListOffsets": Rule(each=_topic(_DESCRIBE)),
+    "InitProducerId": _NATIVE,
+    "DeleteRecords": _NATIVE,
+    "FindCoordinator": _NATIVE,
+    "JoinGroup": _MEMBER,
+    "SyncGroup": _MEMBER,
+    "Heartbeat": _MEMBER,
+    "LeaveGroup": _MEMBER,
+    "OffsetCommit": Rule(_MEMBER.needs, each=_topic(_READ)),
+    "OffsetFetch": _NATIVE,
+    "OffsetDelete": _NATIVE,
+    "DescribeGroups": _NATIVE,
+    "ListGroups": _NATIVE,
+    "DeleteGroups": _NATIVE,
+    "Metadata": Rule(each=_topic(_DESCRIBE)),
+    "DescribeCluster": _NATIVE,
+    "CreateTopics": _NATIVE,
+    "DeleteTopics": _NATIVE,
+    "CreatePartitions": _NATIVE,
+    "DescribeConfigs": _NATIVE,
+    "AlterConfigs": _NATIVE,
+    "IncrementalAlterConfigs": _NATIVE,
+    "DescribeLogDirs": _NATIVE,
+    "ListPartitionReassignments": _NATIVE,
+    "DescribeAcls": _NATIVE,
+    "CreateAcls": _NATIVE,
+    "DeleteAcls": _NATIVE,
+    "DescribeUserScramCredentials": _NATIVE,
+    "AlterUserScramCredentials": _NATIVE,
+}
+"""By the name of the API in Kafka's protocol."""

@@ -18,8 +18,13 @@ LISTENERS_MAX: Final = 8
 GRPC: Final = "grpc"
 GRPC_TLS: Final = "grpc-tls"
 GRPC_MTLS: Final = "grpc-mtls"
-PROTOCOLS: Final = (GRPC, GRPC_TLS, GRPC_MTLS)
+KAFKA: Final = "kafka"
+KAFKA_TLS: Final = "kafka-tls"
+KAFKA_MTLS: Final = "kafka-mtls"
+PROTOCOLS: Final = (GRPC, GRPC_TLS, GRPC_MTLS, KAFKA, KAFKA_TLS, KAFKA_MTLS)
 """That clients may speak to a listener: in clear text, with TLS, with TLS and a client certificate."""
+CLEAR_TEXT: Final = (GRPC, KAFKA)
+MUTUAL_TLS: Final = (GRPC_MTLS, KAFKA_MTLS)
 CLIENTS: Final = "clients"
 """Name of the listener that the settings bind and advertised describe."""
 RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")
@@ -137,6 +142,11 @@ class ListenerConfig:
     bind: str
     advertised: str = ""
     """Where its clients reach the node; empty: the bound address."""
+
+    @property
+    def is_kafka(self) -> bool:
+        """Its clients are Kafka's."""
+        return self.protocol.startswith(KAFKA)
 
     def __str__(self) -> str:
         advertised = "" if self.advertised in {"", self.bind} else f"/{self.advertised}"

@@ -6,10 +6,12 @@ from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
 from streamlog.model.settings.address import (
+    CLEAR_TEXT,
     CLIENTS,
     GRPC,
-    GRPC_MTLS,
     GRPC_TLS,
+    KAFKA_TLS,
+    MUTUAL_TLS,
     ListenerConfig,
     host_of,
     is_loopback,
@@ -38,9 +40,9 @@ _NEEDS: Final = {
 }
 """What must be set when a setting is: half of a set must not leave a node open by mistake."""
 _PROTOCOL_NEEDS: Final = {
-    GRPC: (),
-    GRPC_TLS: _LISTENER_FILES,
-    GRPC_MTLS: (*_LISTENER_FILES, "tls.client.ca.file"),
+    **dict.fromkeys(CLEAR_TEXT, ()),
+    **dict.fromkeys((GRPC_TLS, KAFKA_TLS), _LISTENER_FILES),
+    **dict.fromkeys(MUTUAL_TLS, (*_LISTENER_FILES, "tls.client.ca.file")),
 }
 
 
@@ -68,7 +70,7 @@ def implied(config: Settings) -> dict[str, str]:
             config["admin.password.file"]
             or config["oidc.issuer"]
             or values.get("bind.protocol", config["bind.protocol"]) != GRPC
-            or any(each.protocol == GRPC_MTLS for each in config["listeners"])
+            or any(each.protocol in MUTUAL_TLS for each in config["listeners"])
         )
         values["authentication"] = "required" if closed else "off"
     return values
@@ -100,8 +102,8 @@ def missing_to_be_closed(config: Settings) -> list[str]:
     loopback does not count: it stays on the machine, and its callers log in as all do."""
     missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
     for each in config.client_listeners:
-        if each.protocol == GRPC and not is_loopback(host_of(each.bind)):
-            named = f"{GRPC_TLS} on the listener {each.name}"
+        if each.protocol in CLEAR_TEXT and not is_loopback(host_of(each.bind)):
+            named = f"{each.protocol}-tls on the listener {each.name}"
             missing.append(f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS else named)
     if config["authentication"] != "required":
         missing.append("authentication = required")

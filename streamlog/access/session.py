@@ -1,0 +1,80 @@
+"""A connection that logs in once and then makes many calls, as those of Kafka's clients do.
+
+It is held to the same table as single calls (`streamlog.access.control`).
+
+Invariant: the user of a session never changes, and its login is verified anew for every call.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from replication.ports import Call, Principal, PrincipalKind
+from streamlog.access.audit import Audit
+from streamlog.access.authenticator import Authenticator, Identity, has_credentials
+from streamlog.access.permit import UserPermit
+from streamlog.access.quotas import Quotas
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.rules import Rule, Usage
+
+
+class Session:
+    """Refusals are StreamlogError, and are audited."""
+
+    def __init__(
+        self,
+        authentication: str,
+        view: ClusterView,
+        authenticator: Authenticator,
+        quotas: Quotas,
+        audit: Audit,
+        connection: Call,
+    ) -> None:
+        self._view, self._authenticator = view, authenticator
+        self._quotas, self._audit, self._connection = quotas, audit, connection
+        self._is_on, self._is_required = authentication != "off", authentication == "required"
+        self._identity: Identity | None = None
+        self._calls: dict[str, Call] = {}
+        """The last one of each method: its permit remembers decisions."""
+
+    @property
+    def must_log_in(self) -> bool:
+        """It has neither logged in nor a certificate, and is served only with one of them."""
+        return self._is_required and not self._identity and not has_credentials(self._connection)
+
+    def logged_in(self, call: Call, identity: Identity) -> None:
+        """For the first time, or again. A login goes before a certificate that was not used yet."""
+        if self._identity is not None and self._identity.user != identity.user:
+            why = f"the connection is one of {self._identity.user}"
+            raise self._authenticator.refusal(call, why, identity.user)
+        if self._is_on:
+            self._identity, self._calls = identity, {}
+
+    async def admit(self, method: str) -> None:
+        """Before a call for users is read: who has not logged in is known by its certificate."""
+        may_have_user = self._is_required or (self._is_on and has_credentials(self._connection))
+        if self._identity is None and may_have_user:
+            call = replace(self._connection, method=method)
+            self.logged_in(call, await self._authenticator.identify(call))
+
+    def verify(self) -> None:
+        """Raises when the login has expired or was revoked."""
+        if self._identity is not None:
+            self._authenticator.verify(self._connection, self._identity)
+
+    async def take(self, usage: Usage, amount: int) -> None:
+        """Wait for the user's quota."""
+        if self._identity is not None:
+            await self._quotas.take(self._identity.user, usage, amount)
+
+    def call(self, method: str, rule: Rule, client_id: str) -> Call:
+        """As the handler gets it."""
+        call = self._calls.get(method)
+        if call is None or call.client_id != client_id:
+            call = replace(self._connection, method=method, client_id=client_id)
+            if (identity := self._identity) is not None:
+                permit = UserPermit(call, identity, rule, self._view, self._audit)
+                principal = Principal(PrincipalKind.USER, identity.user)
+                call = replace(call, principal=principal, permit=permit)
+            self._calls[method] = call
+        return call

@@ -1,0 +1,1 @@
+"""Metadata and administration in Kafka's protocol."""

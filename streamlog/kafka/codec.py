@@ -1,0 +1,220 @@
+"""Kafka's messages as bytes, by the `wire` fields of the generated dataclasses. Big-endian.
+
+| kind | in older versions | in flexible versions (KIP-482) |
+|---|---|---|
+| int8 to int64, bool, uuid | 1 to 8 bytes, 1, 16 | the same |
+| string | int16 length, UTF-8 | unsigned varint of length + 1, UTF-8 |
+| bytes, array | int32 length, content | unsigned varint of length + 1, content |
+| null | length -1 | varint 0 |
+| end of a structure | | tagged fields: skipped when read, none written |
+
+Invariant: decoding makes at most ELEMENTS_MAX elements and one copy of the bytes; nothing is allocated
+on the word of a length.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from dataclasses import field, fields
+from functools import cache
+from typing import Any, ClassVar, Final, TypeVar
+
+ELEMENTS_MAX: Final = 65_536
+"""Of all arrays and tagged fields of a message together."""
+TAGS_MAX: Final = 64
+"""Of one structure."""
+STRING_BYTES_MAX: Final = 2**15 - 1
+_NEVER: Final = 2**15
+_FORMATS: Final = {
+    "int8": "b",
+    "int16": "h",
+    "int32": "i",
+    "int64": "q",
+    "bool": "?",
+    "uuid": "16s",
+}
+_INT16: Final = struct.Struct(">h")
+_INT32: Final = struct.Struct(">i")
+
+
+class Malformed(Exception):
+    """The bytes are not the message. The text repeats none of them but lengths."""
+
+
+class Message:
+    """A request or a response, without its header."""
+
+    __slots__ = ()
+    KEY: ClassVar[int]
+    VERSIONS: ClassVar[range]
+    FLEXIBLE: ClassVar[range] = range(0)
+
+
+MessageT = TypeVar("MessageT", bound=Message)
+
+
+def wire(
+    kind: object, default: object, *, since: int = 0, before: int = _NEVER, null_since: int = _NEVER
+) -> Any:
+    """A field; `kind` is a name of the table, or for an array a list of one name or dataclass. Bytes
+    are in no repr: records and secrets travel in them."""
+    metadata = {"kind": kind, "versions": range(since, before), "null_since": null_since}
+    return field(default=default, repr=kind != "bytes", metadata=metadata)
+
+
+def encode(message: Message, version: int, header: bytes = b"") -> bytes:
+    """Without the fields that the version lacks. Where it has no null, None is written as empty. A
+    string is cut at STRING_BYTES_MAX: an error's text may quote one of that length."""
+    parts = [header]
+    kind: type = type(message)
+    _structure(kind, version, version in message.FLEXIBLE)[1](parts.append, message)
+    return b"".join(parts)
+
+
+def decode(kind: type[MessageT], version: int, data: bytes, at: int = 0) -> MessageT:
+    """What follows the message is ignored, as by Kafka. Raises Malformed."""
+    return Reader(data, at).message(kind, version)
+
+
+class Reader:
+    """Goes through bytes. Everything here raises Malformed."""
+
+    __slots__ = ("at", "data", "elements")
+
+    def __init__(self, data: bytes, at: int = 0) -> None:
+        self.data, self.at, self.elements = data, at, 0
+
+    def message(self, kind: type[MessageT], version: int) -> MessageT:
+        structure: type = kind
+        message: MessageT = _structure(structure, version, version in kind.FLEXIBLE)[0](self)
+        return message
+
+    def take(self, size: int) -> bytes:
+        start, self.at = self.at, self.at + size
+        if self.at > len(self.data):
+            raise Malformed(f"{size} bytes are expected at byte {start} of {len(self.data)}")
+        return self.data[start : self.at]
+
+    def varint(self) -> int:
+        value = 0
+        for shift in (0, 7, 14, 21, 28):
+            (byte,) = self.take(1)
+            value |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return value
+        raise Malformed(f"the varint before byte {self.at} has more than five bytes")
+
+    def string(self, size: int) -> str:
+        if size > STRING_BYTES_MAX:
+            raise Malformed(f"a string of {size} bytes, at most {STRING_BYTES_MAX} are allowed")
+        try:
+            return self.take(size).decode()
+        except UnicodeDecodeError:
+            raise Malformed(f"the string before byte {self.at} is not UTF-8") from None
+
+    def counted(self, count: int) -> range:
+        self.elements += count
+        if self.elements > ELEMENTS_MAX:
+            raise Malformed(f"{self.elements} elements, at most {ELEMENTS_MAX} are allowed")
+        return range(count)
+
+    def skip_tagged_fields(self) -> None:
+        if count := self.varint():
+            if count > TAGS_MAX:
+                raise Malformed(f"{count} tagged fields, at most {TAGS_MAX} are allowed")
+            for _ in self.counted(count):
+                self.varint()
+                self.take(self.varint())
+
+
+_Put = Callable[[bytes], None]
+_Codec = tuple[Callable[[Reader], Any], Callable[[_Put, Any], None]]
+
+
+@cache
+def _structure(kind: type, version: int, flexible: bool) -> _Codec:
+    steps = [
+        (each.name, *_codec(spec["kind"], version, flexible, version >= spec["null_since"]))
+        for each in fields(kind)
+        if version in (spec := each.metadata)["versions"]
+    ]
+
+    def read(reader: Reader) -> object:
+        value = kind()
+        for name, read_field, _ in steps:
+            setattr(value, name, read_field(reader))
+        if flexible:
+            reader.skip_tagged_fields()
+        return value
+
+    def write(put: _Put, value: object) -> None:
+        for name, _, write_field in steps:
+            write_field(put, getattr(value, name))
+        if flexible:
+            put(b"\0")
+
+    return read, write
+
+
+def _codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
+    if isinstance(kind, type):
+        return _structure(kind, version, flexible)
+    if isinstance(kind, list):
+        return _sized(_array(*_codec(kind[0], version, flexible)), _INT32, flexible, nullable)
+    if kind == "bytes":
+        return _sized((Reader.take, _put), _INT32, flexible, nullable)
+    if kind == "string":
+        read, write = _sized((Reader.string, _put), _INT16, flexible, nullable)
+        return read, lambda put, text: write(put, text and _utf8(text))
+    form = struct.Struct(">" + _FORMATS[kind])
+    pack, unpack, size = form.pack, form.unpack, form.size
+    return lambda reader: unpack(reader.take(size))[0], lambda put, value: put(pack(value))
+
+
+_Content = tuple[Callable[[Reader, int], Any], Callable[[_Put, Any], None]]
+
+
+def _sized(content: _Content, length: struct.Struct, flexible: bool, nullable: bool) -> _Codec:
+    read_content, write_content = content
+
+    def read(reader: Reader) -> object:
+        size = reader.varint() - 1 if flexible else length.unpack(reader.take(length.size))[0]
+        if size >= 0:
+            return read_content(reader, size)
+        if not nullable:
+            raise Malformed(f"the field before byte {reader.at} must not be null")
+        return None
+
+    def write(put: _Put, value: Any) -> None:
+        size = (-1 if nullable else 0) if value is None else len(value)
+        put(_varint(size + 1) if flexible else length.pack(size))
+        if size > 0:
+            write_content(put, value)
+
+    return read, write
+
+
+def _array(read_item: Callable[[Reader], Any], write_item: Callable[[_Put, Any], None]) -> _Content:
+    def write(put: _Put, items: Any) -> None:
+        for item in items:
+            write_item(put, item)
+
+    return lambda reader, count: [read_item(reader) for _ in reader.counted(count)], write
+
+
+def _put(put: _Put, data: bytes) -> None:
+    put(data)
+
+
+def _utf8(text: str) -> bytes:
+    data = text.encode()
+    if len(data) > STRING_BYTES_MAX:
+        return data[:STRING_BYTES_MAX].decode(errors="ignore").encode()
+    return data
+
+
+def _varint(value: int) -> bytes:
+    if value < 0x80:
+        return value.to_bytes()
+    return (value & 0x7F | 0x80).to_bytes() + _varint(value >> 7)

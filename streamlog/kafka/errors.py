@@ -1,0 +1,155 @@
+"""Kafka's error codes, and which one a reason becomes.
+
+Clients act on the code alone. So what may be repeated gets a code that they repeat, and what may have
+taken effect none that says it has not.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+
+
+class ErrorCode(IntEnum):
+    """Those that nodes answer."""
+
+    UNKNOWN_SERVER_ERROR = -1
+    NONE = 0
+    OFFSET_OUT_OF_RANGE = 1
+    CORRUPT_MESSAGE = 2
+    UNKNOWN_TOPIC_OR_PARTITION = 3
+    LEADER_NOT_AVAILABLE = 5
+    NOT_LEADER_OR_FOLLOWER = 6
+    REQUEST_TIMED_OUT = 7
+    BROKER_NOT_AVAILABLE = 8
+    REPLICA_NOT_AVAILABLE = 9
+    MESSAGE_TOO_LARGE = 10
+    OFFSET_METADATA_TOO_LARGE = 12
+    COORDINATOR_LOAD_IN_PROGRESS = 14
+    COORDINATOR_NOT_AVAILABLE = 15
+    NOT_COORDINATOR = 16
+    INVALID_TOPIC_EXCEPTION = 17
+    RECORD_LIST_TOO_LARGE = 18
+    NOT_ENOUGH_REPLICAS = 19
+    NOT_ENOUGH_REPLICAS_AFTER_APPEND = 20
+    INVALID_REQUIRED_ACKS = 21
+    ILLEGAL_GENERATION = 22
+    INCONSISTENT_GROUP_PROTOCOL = 23
+    INVALID_GROUP_ID = 24
+    UNKNOWN_MEMBER_ID = 25
+    INVALID_SESSION_TIMEOUT = 26
+    REBALANCE_IN_PROGRESS = 27
+    INVALID_COMMIT_OFFSET_SIZE = 28
+    TOPIC_AUTHORIZATION_FAILED = 29
+    GROUP_AUTHORIZATION_FAILED = 30
+    CLUSTER_AUTHORIZATION_FAILED = 31
+    INVALID_TIMESTAMP = 32
+    UNSUPPORTED_SASL_MECHANISM = 33
+    ILLEGAL_SASL_STATE = 34
+    UNSUPPORTED_VERSION = 35
+    TOPIC_ALREADY_EXISTS = 36
+    INVALID_PARTITIONS = 37
+    INVALID_REPLICATION_FACTOR = 38
+    INVALID_REPLICA_ASSIGNMENT = 39
+    INVALID_CONFIG = 40
+    NOT_CONTROLLER = 41
+    INVALID_REQUEST = 42
+    UNSUPPORTED_FOR_MESSAGE_FORMAT = 43
+    POLICY_VIOLATION = 44
+    OUT_OF_ORDER_SEQUENCE_NUMBER = 45
+    DUPLICATE_SEQUENCE_NUMBER = 46
+    INVALID_PRODUCER_EPOCH = 47
+    TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53
+    SECURITY_DISABLED = 54
+    KAFKA_STORAGE_ERROR = 56
+    SASL_AUTHENTICATION_FAILED = 58
+    UNKNOWN_PRODUCER_ID = 59
+    NON_EMPTY_GROUP = 68
+    GROUP_ID_NOT_FOUND = 69
+    FETCH_SESSION_ID_NOT_FOUND = 70
+    LISTENER_NOT_FOUND = 72
+    UNSUPPORTED_COMPRESSION_TYPE = 76
+    OFFSET_NOT_AVAILABLE = 78
+    MEMBER_ID_REQUIRED = 79
+    GROUP_MAX_SIZE_REACHED = 81
+    FENCED_INSTANCE_ID = 82
+    GROUP_SUBSCRIBED_TO_TOPIC = 86
+    INVALID_RECORD = 87
+    THROTTLING_QUOTA_EXCEEDED = 89
+    RESOURCE_NOT_FOUND = 91
+    DUPLICATE_RESOURCE = 92
+    UNACCEPTABLE_CREDENTIAL = 93
+    UNKNOWN_TOPIC_ID = 100
+    MISMATCHED_ENDPOINT_TYPE = 114
+    UNSUPPORTED_ENDPOINT_TYPE = 115
+
+
+_CODES: Final = {
+    Reason.UNSUPPORTED_VERSION: ErrorCode.UNSUPPORTED_VERSION,
+    Reason.INVALID_TOPIC_NAME: ErrorCode.INVALID_TOPIC_EXCEPTION,
+    Reason.INVALID_CONFIG: ErrorCode.INVALID_CONFIG,
+    Reason.INVALID_PARTITION_COUNT: ErrorCode.INVALID_PARTITIONS,
+    Reason.INVALID_REPLICATION_FACTOR: ErrorCode.INVALID_REPLICATION_FACTOR,
+    Reason.AUTHENTICATION_FAILED: ErrorCode.SASL_AUTHENTICATION_FAILED,
+    Reason.QUOTA_EXCEEDED: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+    Reason.UNKNOWN_ACCESS_ENTRY: ErrorCode.RESOURCE_NOT_FOUND,
+    Reason.USER_EXISTS: ErrorCode.DUPLICATE_RESOURCE,
+    Reason.UNKNOWN_TOPIC: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    Reason.UNKNOWN_PARTITION: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    Reason.TOPIC_EXISTS: ErrorCode.TOPIC_ALREADY_EXISTS,
+    Reason.INTERNAL_TOPIC: ErrorCode.INVALID_TOPIC_EXCEPTION,
+    Reason.NOT_LEADER: ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    Reason.LEADER_NOT_AVAILABLE: ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    Reason.CORRUPT_BATCH: ErrorCode.CORRUPT_MESSAGE,
+    Reason.INVALID_BATCH: ErrorCode.INVALID_RECORD,
+    Reason.BATCH_TOO_LARGE: ErrorCode.MESSAGE_TOO_LARGE,
+    Reason.INVALID_TIMESTAMP: ErrorCode.INVALID_TIMESTAMP,
+    Reason.MESSAGE_TOO_LARGE: ErrorCode.MESSAGE_TOO_LARGE,
+    Reason.OUT_OF_ORDER_SEQUENCE: ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    Reason.DUPLICATE_SEQUENCE: ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
+    Reason.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH,
+    Reason.OFFSET_OUT_OF_RANGE: ErrorCode.OFFSET_OUT_OF_RANGE,
+    Reason.OFFSET_NOT_AVAILABLE: ErrorCode.OFFSET_NOT_AVAILABLE,
+    Reason.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR,
+    Reason.DISK_FULL: ErrorCode.KAFKA_STORAGE_ERROR,
+    Reason.INVALID_GROUP_NAME: ErrorCode.INVALID_GROUP_ID,
+    Reason.UNKNOWN_GROUP: ErrorCode.GROUP_ID_NOT_FOUND,
+    Reason.UNKNOWN_MEMBER: ErrorCode.UNKNOWN_MEMBER_ID,
+    Reason.STALE_MEMBER_EPOCH: ErrorCode.ILLEGAL_GENERATION,
+    Reason.INSTANCE_ID_IN_USE: ErrorCode.FENCED_INSTANCE_ID,
+    Reason.GROUP_FULL: ErrorCode.GROUP_MAX_SIZE_REACHED,
+    Reason.GROUP_NOT_EMPTY: ErrorCode.NON_EMPTY_GROUP,
+    Reason.GROUP_SUBSCRIBED: ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+    Reason.METADATA_TOO_LARGE: ErrorCode.OFFSET_METADATA_TOO_LARGE,
+    Reason.TOO_MANY_COMMITS: ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
+    Reason.INTERNAL_ERROR: ErrorCode.UNKNOWN_SERVER_ERROR,
+}
+"""Any other reason is REQUEST_TIMED_OUT if a retry may help, else INVALID_REQUEST."""
+_AT_COORDINATORS: Final = {
+    ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.KAFKA_STORAGE_ERROR: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.OFFSET_NOT_AVAILABLE: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+}
+
+
+def code_of(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
+    """`coordinator`: the request is one that clients send to a coordinator."""
+    reason = error.reason
+    if reason is Reason.PERMISSION_DENIED:
+        return ErrorCode[f"{error.metadata.get('resource_type', 'CLUSTER')}_AUTHORIZATION_FAILED"]
+    other = ErrorCode.REQUEST_TIMED_OUT if reason.info.retriable else ErrorCode.INVALID_REQUEST
+    code = _CODES.get(reason, other)
+    return _AT_COORDINATORS.get(code, code) if coordinator else code
+
+
+def no_transactions(software: str) -> tuple[ErrorCode, str]:
+    """What makes this client library give up at once, and show the text. Java's drops the text of a
+    refused authorization; librdkafka repeats the request after anything else."""
+    text = "transactions are not supported yet: leave transactional.id unset"
+    if software == "apache-kafka-java":
+        return ErrorCode.UNSUPPORTED_VERSION, text
+    return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text

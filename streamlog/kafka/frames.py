@@ -1,0 +1,62 @@
+"""The headers of requests and responses. On TCP an int32 length goes before each frame.
+
+| request | response |
+|---|---|
+| int16 key, int16 version, int32 correlation id | int32 correlation id |
+| client id: int16 length (-1: none), UTF-8 | |
+| in flexible versions: tagged fields | the same, but never for ApiVersions |
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.kafka.codec import Malformed, Message, Reader, encode
+from streamlog.kafka.messages.api_versions import ApiVersionsRequest
+
+CLIENT_ID_BYTES_MAX: Final = 255
+"""The rest is dropped."""
+_HEADER: Final = struct.Struct(">hhih")
+
+
+@dataclass(slots=True)
+class Frame:
+    """A request, decoded."""
+
+    version: int
+    correlation_id: int
+    client_id: str
+    body: Message
+    elements: int
+
+    @classmethod
+    def decoded(cls, kind: type[Message], data: bytes) -> Frame:
+        """Raises Malformed. Only ApiVersions may have a version that is not served (KIP-511)."""
+        reader = Reader(data)
+        _, version, correlation_id, size = _HEADER.unpack(reader.take(_HEADER.size))
+        client_id = reader.take(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
+        if version not in kind.VERSIONS:
+            if kind is ApiVersionsRequest:
+                return cls(version, correlation_id, client_id, kind(), 0)
+            raise Malformed(
+                f"version {version}; {kind.VERSIONS[0]} to {kind.VERSIONS[-1]} are served"
+            )
+        if version in kind.FLEXIBLE:
+            reader.skip_tagged_fields()
+        body = reader.message(kind, version)
+        return cls(version, correlation_id, client_id, body, reader.elements)
+
+    def answer(self, response: Message) -> bytes:
+        """The frame of its response."""
+        version = self.version if self.version in response.VERSIONS else 0
+        has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
+        header = self.correlation_id.to_bytes(4, signed=True) + bytes(has_tags)
+        return encode(response, version, header)
+
+
+def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:
+    """As a client makes it."""
+    header = _HEADER.pack(body.KEY, version, correlation_id, len(client_id)) + client_id
+    return encode(body, version, header + bytes(version in body.FLEXIBLE))

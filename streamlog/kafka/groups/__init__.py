@@ -1,0 +1,1 @@
+"""Consumer groups in Kafka's protocol."""

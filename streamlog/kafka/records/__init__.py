@@ -1,0 +1,1 @@
+"""Produce, Fetch and offsets in Kafka's protocol."""

@@ -123,7 +123,7 @@ sanitize: install  ## The compiled codec's tests under gcc's address and undefin
 	  LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so.6)" && \
 	  $(abspath $(BIN))/python -m streamlog.cli.main version | grep 'codec: on' && \
 	  $(abspath $(BIN))/python -m pytest --capture=sys -k compiled \
-	  tests/properties/streamlog/client/test_compiled_codec.py tests/unit/streamlog/client/{produce,consume}
+	  tests/properties/streamlog/client/test_compiled_*.py tests/unit/streamlog/client/{produce,consume}
 
 demo: install  ## Three nodes, a year of flights, one killed leader; proves that nothing is lost.
 	$(BIN)/python -m examples.flights.demo

@@ -22,6 +22,7 @@ from replication.ports import (
     Service,
     StreamHandler,
     UnaryHandler,
+    Worker,
 )
 from replication.transport.tasks import TaskOwner
 from streamlog.broker.access_service import AccessService
@@ -95,14 +96,15 @@ class Broker:
         self._produce = produce
         self._fetch = fetch
         self.produce_budget, self.fetch_budget = produce.node_budget, fetch.disk_budget
-        """Of the node, to be looked at."""
-        self._partitions = partitions
+        """Of the node: all protocols share them, as they do the next two."""
+        self.conversions = fetch.conversions
+        self.partitions = partitions
         self._cluster = cluster
         self._open = False
 
     async def start(self) -> None:
         """Take calls from now on."""
-        self._cluster.on_replicas_changed(self._partitions.drop_removed)
+        self._cluster.on_replicas_changed(self.partitions.drop_removed)
         self._tasks.start(
             run_rounds(self._retention.round, lambda: self._settings.now.retention_check_ms),
             "retention",
@@ -247,13 +249,13 @@ class Broker:
     async def _list_offsets(
         self, call: Call, request: log_service_pb2.ListOffsetsRequest
     ) -> log_service_pb2.ListOffsetsResponse:
-        return await list_offsets(self._partitions.for_call(call), request)
+        return await list_offsets(self.partitions.for_call(call), request)
 
     async def _trim(
         self, call: Call, request: log_service_pb2.TrimPartitionsRequest
     ) -> log_service_pb2.TrimPartitionsResponse:
         timeout_ms = self._settings.now.request_timeout_ms
-        partitions = self._partitions.for_call(call)
+        partitions = self.partitions.for_call(call)
         return await trim_partitions(partitions, self._cluster.view, request, timeout_ms)
 
     # Handlers of bytes.
@@ -331,6 +333,7 @@ def build_broker(
     counters: BrokerCounters,
     appended_bytes: Callable[[], int],
     login: StreamHandler,
+    worker: Worker,
 ) -> Broker:
     """Compose the broker of a node; it tells `damage` and `problems`, and counts what it does in `counters`.
     `appended_bytes`: to all logs of the node so far."""
@@ -348,7 +351,7 @@ def build_broker(
         counters,
     )
     fetch = FetchService(
-        partitions, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes
+        partitions, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes, worker
     )
 
     def rebudget(now: NodeConfig) -> None:

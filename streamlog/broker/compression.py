@@ -2,7 +2,7 @@
 
 One C call a batch, on the event loop: at the levels allowed it costs about as much as the check
 of the same batch (a few ms a MiB at most). The producer's checksum covers the compressed bytes, so
-a batch that is stored in another form gets a new one.
+a batch that is stored in another form gets a new one. Kafka's batches are recoded off the loop.
 """
 
 from __future__ import annotations
@@ -16,10 +16,13 @@ from streamlog.model.batch import (
     CODEC_NONE,
     CODEC_SHIFT,
     CODEC_ZSTD,
+    KAFKA_FORMAT_VERSION,
+    VERSION_MASK,
     BatchDraft,
     payload_crc32c,
 )
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.kafka_compression import decompress
 from streamlog.model.record_set import (
     COMPRESS_FROM_BYTES,
     inflate,
@@ -43,7 +46,7 @@ class BatchRecoder:
 
         Raises StreamlogError(BATCH_TOO_LARGE) when the plain form exceeds `max.batch.bytes`.
         """
-        codec = draft.format_and_flags >> CODEC_SHIFT & 0xF
+        codec = draft.codec
         if config.compression_type == "zstd" and codec == CODEC_NONE:
             return self._compressed(draft, config.compression_level)
         if config.compression_type == "none" and codec != CODEC_NONE:
@@ -69,7 +72,10 @@ class BatchRecoder:
                 f" bytes then; it takes at most {max_batch_bytes} (max.batch.bytes)",
                 {"max_batch_bytes": str(max_batch_bytes)},
             )
-        plain = inflate(draft.payload, codec, draft.uncompressed_bytes, self._decompressor)
+        if draft.format_and_flags & VERSION_MASK == KAFKA_FORMAT_VERSION:
+            plain = decompress(draft.payload, codec)
+        else:
+            plain = inflate(draft.payload, codec, draft.uncompressed_bytes, self._decompressor)
         return _with_payload(draft, CODEC_NONE, plain)
 
 

@@ -29,6 +29,21 @@ class TopicCounters:
     """Offsets that readers moved on by; a control entry counts as one."""
     fetched_bytes: int = 0
 
+    def acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
+        """Count a batch."""
+        if duplicate:
+            self.duplicate_batches += 1
+        else:
+            self.produced_batches += 1
+            self.produced_records += records
+            self.produced_bytes += size_bytes
+
+    def fetched(self, records: int, size_bytes: int) -> None:
+        """Count a response."""
+        self.fetch_responses += 1
+        self.fetched_records += records
+        self.fetched_bytes += size_bytes
+
 
 class BrokerCounters:
     """Of one node, from its start."""

@@ -10,6 +10,7 @@ Invariants:
   larger than what is left can not block a stream for ever.
 - What must come from disk is read beside the stream, a few partitions at a time and within a
   budget of the node, so that one partition's history does not hold up what others have in memory.
+  So are Kafka's batches converted: none leaves here as it is stored.
 - A stream that is behind gives way to appends (`fetch_pace`).
 - A partition whose leader moved, whose offset is out of range, or that may not be read any more, gets
   one error and leaves the stream; the others go on.
@@ -25,15 +26,17 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replication.errors import ReplicationError
-from replication.ports import ServerStream
+from replication.ports import ServerStream, Worker
 from replication.types import Offset
 from streamlog.broker.budget import ByteBudget
+from streamlog.broker.conversion import Conversions
 from streamlog.broker.counters import BrokerCounters
 from streamlog.broker.duplex import run_duplex
 from streamlog.broker.error_mapping import parse, to_proto
 from streamlog.broker.fetch_pace import FetchPace
 from streamlog.broker.partition import Partition, Run
 from streamlog.broker.partitions import Partitions
+from streamlog.model.batch import FORMAT_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import log_service_pb2
 
@@ -65,7 +68,7 @@ class _Cursor:
     overdue: bool = False
     """Its wait for `min_bytes` is over."""
     reading: bool = False
-    """A read from disk is under way for it."""
+    """A read from disk, or a conversion, is under way for it."""
     from_disk: bytes | None = field(default=None, repr=False)
     """Frames from `offset` on that such a read brought."""
     timer: asyncio.TimerHandle | None = field(default=None, repr=False)
@@ -80,7 +83,9 @@ class FetchService:
         disk_budget: ByteBudget,
         counters: BrokerCounters,
         appended_bytes: Callable[[], int] = lambda: 0,
+        worker: Worker | None = None,
     ) -> None:
+        self.conversions = Conversions(worker or Worker())
         self.partitions = partitions
         self.counters = counters
         self.appended_bytes = appended_bytes
@@ -96,6 +101,7 @@ class _FetchSession:
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
         self._partitions = service.partitions.for_call(stream.call)
         self._disk_budget = service.disk_budget
+        self._conversions = service.conversions
         self._counters = service.counters
         self._stream = stream
         self._pace = FetchPace(service.appended_bytes)
@@ -245,7 +251,7 @@ class _FetchSession:
             if frames is None:
                 frames = partition.read_nowait(cursor.offset, limit)
             if frames is None:
-                self._read_from_disk(cursor, limit)
+                self._read_beside(cursor, limit)
                 return
         except (StreamlogError, ReplicationError) as error:
             self._refuse(cursor, error)
@@ -253,6 +259,9 @@ class _FetchSession:
         if not frames:
             return
         run = Run.of(frames)
+        if not run.is_native:
+            self._read_beside(cursor, limit, frames)
+            return
         if self._waits_for_more(cursor, run):
             return
         response = log_service_pb2.FetchResponse(
@@ -266,10 +275,7 @@ class _FetchSession:
         )
         message = frames + response.SerializeToString()
         self._credit -= len(message)
-        topic = self._counters.topic(cursor.key[0])
-        topic.fetch_responses += 1
-        topic.fetched_records += run.records
-        topic.fetched_bytes += len(frames)
+        self._counters.topic(cursor.key[0]).fetched(run.records, len(frames))
         cursor.offset = run.next_offset
         cursor.overdue = False
         await self._stream.send(message)
@@ -277,23 +283,26 @@ class _FetchSession:
             self._queue(cursor)
             await self._pace.sent(len(message))
 
-    def _read_from_disk(self, cursor: _Cursor, limit: int) -> None:
-        """Read beside the stream; the cursor is queued again when the bytes are there."""
+    def _read_beside(self, cursor: _Cursor, limit: int, stored: bytes | None = None) -> None:
+        """Read, unless the frames are given, and convert; the cursor is queued again afterwards."""
         if len(self._reads) >= DISK_READS_PER_STREAM_MAX:
             self._waiting_to_read[cursor] = None
             return
         cursor.reading = True
-        self._counters.disk_fetches += 1
+        self._counters.disk_fetches += stored is None
         self._credit -= limit  # as if sent: reads side by side must not overdraw it together
-        task = asyncio.get_running_loop().create_task(self._read(cursor, limit))
+        task = asyncio.get_running_loop().create_task(self._read(cursor, limit, stored))
         self._reads[task] = None
         task.add_done_callback(self._read_ended)
 
-    async def _read(self, cursor: _Cursor, limit: int) -> None:
+    async def _read(self, cursor: _Cursor, limit: int, stored: bytes | None) -> None:
         try:
             await self._disk_budget.take(limit)
             try:
-                frames = await cursor.partition.read(cursor.offset, limit)
+                frames = stored or await cursor.partition.read(cursor.offset, limit)
+                if not Run.of(frames).is_native:
+                    convert = self._conversions.frames_in
+                    frames = b"".join(await convert(FORMAT_VERSION, frames, cursor.offset, limit))
             finally:
                 self._disk_budget.give(limit)
         except (StreamlogError, ReplicationError) as error:

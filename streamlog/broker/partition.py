@@ -5,7 +5,8 @@
 | append | `append`: judged and proposed at once; the answer is due when it is committed |
 | read | `read_nowait`, `read`: stored batches from an offset up to `readable_end` |
 | wait for more | `watch` |
-| find | `first_offset`, `last_offset`, `offset_for_timestamp`, `record_at` |
+| find | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
+| bounds without control entries | `data_start`, `data_end` |
 | delete what is old | `trim` |
 
 An append is judged (leadership, duplicates, condition, the producer's window) and proposed in one
@@ -35,15 +36,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, cast
 
-from replication.errors import LeadershipLost, NotLeader, OffsetOutOfRange
+from replication.errors import LeadershipLost, LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import Proposal, ReplicatedGroup
 from replication.log import ReplicaLog
 from replication.raft.effects import Role
 from replication.types import Membership, NodeId, Offset, Term
-from streamlog.model.batch import BatchDraft, read_place, users_records
+from streamlog.model.batch import FORMAT_VERSION, VERSION_AT, BatchDraft, read_place, users_records
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.segments.log_state import Duplicate, Fresh
 from streamlog.storage.segments.retention import RetentionPolicy
+from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
 BARRIER_TIMEOUT_S = 5.0
@@ -70,6 +72,14 @@ class PartitionLog(ReplicaLog, Protocol):
     @property
     def data_end(self) -> int:
         """Offset after the last data record, control entries not counted."""
+        ...
+
+    def data_end_before_nowait(self, offset: Offset) -> int | None:
+        """`data_end` of the prefix up to a batch boundary; None when memory does not say."""
+        ...
+
+    async def data_end_before(self, offset: Offset) -> int:
+        """The same from the files. Raises LogCorrupt, OffsetOutOfRange, OSError."""
         ...
 
     def check_sequence(
@@ -113,16 +123,20 @@ class Run(NamedTuple):
     """Exclusive end of the last one."""
     records: int
     """Of users."""
+    is_native: bool
+    """None of the batches is in Kafka's format."""
 
     @classmethod
     def of(cls, frames: bytes) -> Run:
         """At least one batch, each whole."""
         position = end = records = 0
+        is_native = True
         while position < len(frames):
             length, _, end = read_place(frames, position)
             records += users_records(frames, position)
+            is_native &= frames[position + VERSION_AT] == FORMAT_VERSION
             position += length
-        return cls(frames, Offset(end), records)
+        return cls(frames, Offset(end), records, is_native)
 
 
 Watcher = Callable[["Partition"], None]
@@ -142,6 +156,8 @@ class Partition:
         self._uncommitted: dict[int, int] = {}
         self._waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
+        self._data_start = (Offset(0), Offset(0))
+        """A start of the log, and what `data_start` is with it."""
         group.add_observer(self)
 
     # Appending.
@@ -273,6 +289,22 @@ class Partition:
         """As `read_nowait`, from disk if need be. Raises LogCorrupt, OffsetOutOfRange."""
         return await self.log.read(offset, self.readable_end, max_bytes)
 
+    @property
+    def data_end(self) -> Offset:
+        """The readable end, without the control entries behind the last record."""
+        end = self.log.data_end_before_nowait(self.readable_end)
+        return self.readable_end if end is None else Offset(end)
+
+    async def data_start(self) -> Offset:
+        """The offset behind the last deleted record: a reader that stands there has missed only control
+        entries. Raises OFFSET_NOT_AVAILABLE."""
+        while (start := self.first_offset()) != self._data_start[0]:
+            try:
+                self._data_start = start, Offset(await self.log.data_end_before(start))
+            except (LogCorrupt, OffsetOutOfRange, OSError):
+                self._data_start = start, start  # Damage in what is deleted must stop no reader.
+        return self._data_start[1]
+
     # Looking up. What is told was true at some moment after the call began, unless said otherwise.
 
     def first_offset(self) -> Offset:
@@ -292,6 +324,21 @@ class Partition:
         end = await self.last_offset()
         found = await self.log.offset_for_timestamp(timestamp_ms, self.start)
         return (end, None) if found is None or found[0] >= end else found
+
+    async def newest_record(self) -> tuple[Offset, int] | None:
+        """The first record with the largest timestamp from 0 on, and that timestamp. By bisection:
+        what the indexes know may be of deleted or uncommitted records. Raises as `last_offset`."""
+        end = await self.last_offset()
+        newest, low_ms, high_ms = None, 0, TIMESTAMP_MS_MAX
+        while low_ms <= high_ms:
+            middle_ms = (low_ms + high_ms) // 2
+            found = await self.log.offset_for_timestamp(middle_ms, self.start)
+            if found is None or found[0] >= end:
+                high_ms = middle_ms - 1
+            else:
+                newest, low_ms = found, found[1] + 1
+            await asyncio.sleep(0)
+        return newest
 
     async def record_at(self, offset: Offset) -> tuple[Offset, int] | None:
         """The first record from the offset on, and its timestamp; None: there is none.

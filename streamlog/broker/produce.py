@@ -217,12 +217,8 @@ class _ProduceStream:
         else:
             assert partition is not None
             topic = counters.topic(partition.topic_id)
-            if append.duplicate:
-                topic.duplicate_batches += 1
-            else:
-                topic.produced_batches += 1
-                topic.produced_records += pending.records
-                topic.produced_bytes += pending.size_bytes - ENTRY_OVERHEAD_BYTES
+            size_bytes = pending.size_bytes - ENTRY_OVERHEAD_BYTES
+            topic.acknowledged(pending.records, size_bytes, duplicate=append.duplicate)
             result.base_offset = append.base_offset
             result.append_time_ms = append.append_time_ms
             result.duplicate = append.duplicate

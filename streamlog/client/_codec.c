@@ -1,11 +1,11 @@
-/* The compiled record codec: the per-record loops of the client.
+/* The compiled record codec: the per-record loops of the client, and of nodes for Kafka's records.
  *
  * Python is the reference, and this is its fast path. What is unusual or wrong is declined here,
  * never judged: the caller then does the same in Python, which gives the result or the error.
  * `compiled.py` documents the functions; `proto/streamlog/v1/record.proto` is the format.
  *
- * Invariant: serialized input is read by `read_varint` and `read_field` only, which check each
- * length against what is left.
+ * Invariant: serialized input is read by `read_varint`, `read_field` and `read_sized` only, which
+ * check each length against what is left.
  * Invariant: output is sized and then written by the same code, from input that can not change in
  * between.
  */
@@ -624,6 +624,168 @@ static PyObject *append_records(PyObject *Py_UNUSED(module), PyObject *args) {
     return store_batch(&batch) ? PyLong_FromSsize_t(index) : NULL;
 }
 
+/* Kafka's records, as in model/kafka_records.py. Their varints are zigzag: n >= 0 is 2 n. ------- */
+
+enum { NULL_SIZE = 1, PIECE_BYTES = 1 << 20, UNLOCKED_FROM_BYTES = 1 << 16 };
+
+/* For little work, getting the interpreter's lock back would cost more than holding it. */
+static PyThreadState *unlock_for(Span input) {
+    return input.size >= UNLOCKED_FROM_BYTES ? PyEval_SaveThread() : NULL;
+}
+
+static void lock_again(PyThreadState *state) {
+    if (state) PyEval_RestoreThread(state);
+}
+
+static inline bool read_sized(Span *input, Span *content) {
+    uint64_t size;
+    *content = (Span){0};
+    if (!read_varint(input, &size)) return false;
+    if (size & 1 || size / 2 > input->size) return size == NULL_SIZE;
+    *content = (Span){input->data, size / 2};
+    input->data += content->size;
+    input->size -= content->size;
+    return true;
+}
+
+static inline bool read_count(Span *input, uint64_t count_max, uint64_t *count) {
+    return read_varint(input, count) && !(*count & 1) && (*count /= 2) <= count_max;
+}
+
+static inline bool read_kafka_record(Span *input, NewRecord *record, int64_t *delta_ms) {
+    Span rest;
+    uint64_t attributes, header_count;
+    if (!read_sized(input, &rest) || !read_count(&rest, 0, &attributes) ||
+        !read_varint(&rest, &record->zigzag) ||
+        !read_count(&rest, INT32_MAX, &record->offset_delta) || !read_sized(&rest, &record->key) ||
+        !read_sized(&rest, &record->value) || !read_count(&rest, HEADERS_MAX, &header_count))
+        return false;
+    record->header_count = header_count;
+    for (Header *header = record->headers; header < record->headers + header_count; header++)
+        if (!read_sized(&rest, &header->name) || !read_sized(&rest, &header->value)) return false;
+    *delta_ms = (int64_t)(record->zigzag >> 1) ^ -(int64_t)(record->zigzag & 1);
+    return rest.size == 0;
+}
+
+/* Names beyond ASCII are Python's to judge. */
+static inline bool has_plain_names(const NewRecord *record) {
+    for (size_t index = 0; index < record->header_count; index++) {
+        Span name = record->headers[index].name;
+        if (name.size == 0 || name.size > HEADER_NAME_BYTES_MAX) return false;
+        for (size_t at = 0; at < name.size; at++)
+            if (name.data[at] >= 0x80) return false;
+    }
+    return true;
+}
+
+static PyObject *check_kafka_records(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *plain;
+    Py_ssize_t count, found = 0;
+    if (!PyArg_ParseTuple(args, "Sn", &plain, &count)) return NULL;
+    Span input = span_of(plain);
+    NewRecord record;
+    int64_t delta_ms, least = INT64_MAX, greatest = INT64_MIN;
+    PyThreadState *state = unlock_for(input);
+    for (; found < count && read_kafka_record(&input, &record, &delta_ms); found++) {
+        if (record.offset_delta != (uint64_t)found || !has_plain_names(&record)) break;
+        least = Py_MIN(least, delta_ms);
+        greatest = Py_MAX(greatest, delta_ms);
+    }
+    lock_again(state);
+    if (found != count || input.size > 0) Py_RETURN_NONE;
+    return Py_BuildValue("LL", (long long)least, (long long)greatest);
+}
+
+typedef struct {
+    Span input; /* What is left of it. */
+    Output output;
+    Py_ssize_t count;
+    long long greatest_delta_ms;
+} Conversion;
+
+static bool write_native_records(Conversion *work) {
+    NewRecord record;
+    const uint8_t *start = work->input.data;
+    do {
+        int64_t delta_ms;
+        if (!read_kafka_record(&work->input, &record, &delta_ms)) return false;
+        work->greatest_delta_ms = Py_MAX(work->greatest_delta_ms, delta_ms);
+        record.offset_delta = (uint64_t)work->count++;
+        Output counted = {0};
+        write_record_fields(&counted, &record);
+        write_tagged(&work->output, SET_RECORD, counted.size);
+        write_record_fields(&work->output, &record);
+    } while (work->input.size && work->count < RECORDS_MAX && work->input.data - start < PIECE_BYTES);
+    return true;
+}
+
+static inline void write_sized(Output *output, Span content) {
+    write_varint(output, content.data ? 2 * (uint64_t)content.size : NULL_SIZE);
+    write_bytes(output, content.data, content.size);
+}
+
+static inline bool write_kafka_fields(Output *output, StoredRecord record, Py_ssize_t number) {
+    write_varint(output, 0);
+    write_varint(output, (uint64_t)record.timestamp_ms << 1 ^ -(uint64_t)(record.timestamp_ms < 0));
+    write_varint(output, 2 * (uint64_t)number);
+    write_sized(output, record.key);
+    write_sized(output, record.value);
+    write_varint(output, 2 * (uint64_t)record.header_count);
+    for (Header header; record.header_count-- > 0;) {
+        if (!read_header(&record.fields, &header)) return false;
+        write_sized(output, header.name);
+        write_sized(output, header.value);
+    }
+    return true;
+}
+
+static bool write_kafka_records(Conversion *work) {
+    for (StoredRecord record; work->input.size > 0; work->count++) {
+        Output counted = {0};
+        if (!read_record(&work->input, &(Base){0}, &record) ||
+            !write_kafka_fields(&counted, record, work->count))
+            return false;
+        write_varint(&work->output, 2 * (uint64_t)counted.size);
+        write_kafka_fields(&work->output, record, work->count);
+    }
+    return true;
+}
+
+/* The bytes that `write` makes of the work's input. */
+static PyObject *convert(Conversion *work, bool (*write)(Conversion *)) {
+    Conversion counted = *work;
+    PyThreadState *state = unlock_for(work->input);
+    bool is_taken = write(&counted);
+    lock_again(state);
+    if (!is_taken) return NULL;
+    PyObject *result = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)counted.output.size);
+    if (!result) return NULL;
+    work->output.data = (uint8_t *)PyBytes_AS_STRING(result);
+    state = unlock_for(work->input);
+    write(work);
+    lock_again(state);
+    return result;
+}
+
+static PyObject *kafka_to_native(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *plain;
+    Py_ssize_t start;
+    if (!PyArg_ParseTuple(args, "Sn", &plain, &start)) return NULL;
+    Span all = span_of(plain);
+    if ((size_t)start >= all.size) Py_RETURN_NONE;
+    Conversion work = {{all.data + start, all.size - (size_t)start}, .greatest_delta_ms = LLONG_MIN};
+    PyObject *records = convert(&work, write_native_records);
+    if (!records) return none_if_declined(NULL);
+    Py_ssize_t end = work.input.data - all.data;
+    return Py_BuildValue("NnLn", records, work.count, work.greatest_delta_ms, end);
+}
+
+static PyObject *native_to_kafka(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *serialized;
+    if (!PyArg_ParseTuple(args, "S", &serialized)) return NULL;
+    return none_if_declined(convert(&(Conversion){.input = span_of(serialized)}, write_kafka_records));
+}
+
 /* The module. ---------------------------------------------------------------------------------- */
 
 static PyMethodDef FUNCTIONS[] = {
@@ -631,6 +793,9 @@ static PyMethodDef FUNCTIONS[] = {
     {"decode_columns", decode_columns, METH_VARARGS, NULL},
     {"append_record", (PyCFunction)(void (*)(void))append_record, METH_FASTCALL, NULL},
     {"append_records", append_records, METH_VARARGS, NULL},
+    {"check_kafka_records", check_kafka_records, METH_VARARGS, NULL},
+    {"kafka_to_native", kafka_to_native, METH_VARARGS, NULL},
+    {"native_to_kafka", native_to_kafka, METH_VARARGS, NULL},
     {0},
 };
 

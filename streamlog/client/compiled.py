@@ -62,6 +62,16 @@ class Codec(Protocol):
         by the key's hash. `now_ms` is the default timestamp in overdue batches.
         """
 
+    # For nodes: as in `streamlog.model.kafka_records`; None: declined.
+
+    def check_kafka_records(self, plain: bytes, count: int, /) -> tuple[int, int] | None: ...
+
+    def kafka_to_native(
+        self, plain: bytes, start: int, /
+    ) -> tuple[bytes, int, int, int] | None: ...
+
+    def native_to_kafka(self, serialized: bytes, /) -> bytes | None: ...
+
 
 def _load() -> tuple[Codec | None, str]:
     """The codec, or why there is none."""

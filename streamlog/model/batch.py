@@ -54,9 +54,17 @@ from typing import Final, NamedTuple, Protocol
 import google_crc32c
 
 FORMAT_VERSION: Final = 1
+"""The payload is a RecordSet: all that native clients send and get."""
+KAFKA_FORMAT_VERSION: Final = 2
+"""The payload is the records of a Kafka batch, as its producer sent them (`kafka_records`)."""
+NEWEST_FORMAT_VERSION: Final = KAFKA_FORMAT_VERSION
 
 CODEC_NONE: Final = 1
 CODEC_ZSTD: Final = 2
+# In Kafka's format only:
+CODEC_GZIP: Final = 3
+CODEC_SNAPPY: Final = 4
+CODEC_LZ4: Final = 5
 
 VERSION_MASK: Final = 0xFF
 CODEC_SHIFT: Final = 8
@@ -74,6 +82,7 @@ BROKER_FLAGS: Final = APPEND_TIME | HAS_DELETE_HORIZON
 """Flags that a broker sets later; the payload's checksum does not count them."""
 
 RECORDS_PER_BATCH_MAX: Final = 16_384
+KAFKA_RECORDS_PER_BATCH_MAX: Final = 1 << 20
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 """Bound of a payload, before and after decompression."""
 
@@ -82,6 +91,8 @@ FRAME_LENGTH_END: Final = 5
 """Position in a frame at which the bytes that its length counts begin."""
 CHECKED_FROM: Final = 10
 """Position in a frame at which the bytes that its CRC covers begin."""
+VERSION_AT: Final = 11
+"""Position in a frame of its format version."""
 PREFIX_BYTES: Final = 138
 """Position in a frame at which the payload begins."""
 FRAME_BYTES_MAX: Final = (1 << 28) - 1 + FRAME_LENGTH_END
@@ -149,7 +160,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def codec(self) -> int:
-        """CODEC_NONE or CODEC_ZSTD."""
+        """CODEC_NONE, CODEC_ZSTD and so on."""
         return (self.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
     @property
@@ -288,13 +299,18 @@ class BatchDraft:
 
     @property
     def span(self) -> int:
-        """Offsets it takes, 1 to 16,384."""
+        """Offsets it takes, one at least."""
         return self.last_offset_delta + 1
 
     @property
     def size_bytes(self) -> int:
         """Bytes of the frame."""
         return PREFIX_BYTES + len(self.payload)
+
+    @property
+    def codec(self) -> int:
+        """CODEC_NONE, CODEC_ZSTD and so on."""
+        return (self.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
     @property
     def has_producer(self) -> bool:

@@ -48,7 +48,7 @@ _WALKED_FROM_BYTES: Final = 256 * 1024
 """A shorter record's headers are counted by parsing it."""
 _FIXED_BYTES: Final = {1: 8, 5: 4}
 """By wire type."""
-_ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
+ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _FRAME_HEADER_BYTES_MAX: Final = 18
 
 
@@ -122,7 +122,7 @@ def inflate(
 def _inflate_zstd(
     payload: bytes, uncompressed_bytes: int, decompressor: zstandard.ZstdDecompressor
 ) -> bytes:
-    if payload[:4] != _ZSTD_MAGIC:
+    if payload[:4] != ZSTD_MAGIC:
         raise MalformedPayload("the payload is not a zstd frame")
     try:
         frame = zstandard.get_frame_parameters(payload[:_FRAME_HEADER_BYTES_MAX])

@@ -124,7 +124,9 @@ class Member:
             settings = unknown_topic if topic is None else topic.config
             return segment_settings(settings.segment_bytes, settings.segment_ms)
 
-        resources = SegmentResources.create(ports.disk, clock, open_files_max=config.open_files)
+        resources = SegmentResources.create(
+            ports.disk, clock, open_files_max=config.open_files, worker=ports.worker
+        )
         store = NodeStore(
             ports.disk,
             clock,
@@ -189,6 +191,7 @@ class Member:
             counters,
             lambda: store.appended_bytes,
             access.logins.serve,
+            ports.worker,
         )
         gateway = Gateway(settings, replace(ports, clock=clock), broker.services(), view)
         return cls(clock, store, groups, cluster, consumer_groups, access, broker, gateway)

@@ -22,7 +22,7 @@ from replication.v1.membership_mapping import membership_from_proto, membership_
 from streamlog.model.batch import (
     CODEC_NONE,
     CONTROL,
-    FORMAT_VERSION,
+    NEWEST_FORMAT_VERSION,
     VERSION_MASK,
     BatchDraft,
     BatchHeader,
@@ -162,11 +162,11 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
     Raises LogCorrupt for a version of format or control record that this code does not know.
     """
     version = header.format_and_flags & VERSION_MASK
-    if version != FORMAT_VERSION:
+    if not 1 <= version <= NEWEST_FORMAT_VERSION:
         raise LogCorrupt(
             group_id,
             f"offset {header.base_offset}",
-            f"format version {version}; this node knows {FORMAT_VERSION}",
+            f"format version {version}; this node knows {NEWEST_FORMAT_VERSION}",
         )
     membership: Membership | None = None
     log_start: Offset | None = None

@@ -72,13 +72,7 @@ class BatchValidator:
         (checksum), INVALID_BATCH (anything else; the message names value and range).
         """
         payload = batch.payload
-        if len(payload) > max_batch_bytes:
-            raise StreamlogError(
-                Reason.BATCH_TOO_LARGE,
-                f"the batch's payload has {len(payload)} bytes, the topic takes at most "
-                f"{max_batch_bytes} (max.batch.bytes)",
-                {"max_batch_bytes": str(max_batch_bytes)},
-            )
+        check_size(payload, max_batch_bytes)
         draft = draft_from_message(batch, payload, topic_id)
         _check_flags(draft.format_and_flags)
         _check_ranges(draft)
@@ -103,7 +97,7 @@ class BatchValidator:
             raise StreamlogError(Reason.INVALID_BATCH, str(error)) from error
         records = record_set.records
         if len(records) != draft.record_count:
-            raise _invalid("record_count", draft.record_count, f"{len(records)}, as in the payload")
+            raise invalid("record_count", draft.record_count, f"{len(records)}, as in the payload")
         first, last = records[0].offset_delta, records[-1].offset_delta
         if first != 0 or last != draft.last_offset_delta:
             raise StreamlogError(
@@ -114,43 +108,55 @@ class BatchValidator:
         # Subscribers get the payload as it is, and would take other fields for the node's own.
         record_set.ClearField("records")
         if other_bytes := record_set.ByteSize():
-            raise _invalid("the size of the payload's fields beside records", other_bytes, "0")
+            raise invalid("the size of the payload's fields beside records", other_bytes, "0")
+
+
+def check_size(payload: bytes, max_batch_bytes: int) -> None:
+    """Raises BATCH_TOO_LARGE."""
+    if len(payload) > max_batch_bytes:
+        raise StreamlogError(
+            Reason.BATCH_TOO_LARGE,
+            f"the batch's payload has {len(payload)} bytes, the topic takes at most "
+            f"{max_batch_bytes} (max.batch.bytes)",
+            {"max_batch_bytes": str(max_batch_bytes)},
+        )
 
 
 def _check_flags(flags: int) -> None:
     version = flags & VERSION_MASK
     if version != FORMAT_VERSION:
-        raise _invalid("format version", version, f"{FORMAT_VERSION}")
+        raise invalid("format version", version, f"{FORMAT_VERSION}")
     if flags & ~KNOWN_FLAGS:
-        raise _invalid("format_and_flags", flags, f"known flags only, {KNOWN_FLAGS:#x}")
+        raise invalid("format_and_flags", flags, f"known flags only, {KNOWN_FLAGS:#x}")
     for flag, why in _REFUSED_FLAGS:
         if flags & flag:
             raise StreamlogError(Reason.INVALID_BATCH, f"flag {flag:#x} is set: {why}")
     codec = flags >> CODEC_SHIFT & _CODEC_MASK
     if codec not in {CODEC_NONE, CODEC_ZSTD}:
-        raise _invalid("codec", codec, f"{CODEC_NONE} (none) or {CODEC_ZSTD} (zstd)")
+        raise invalid("codec", codec, f"{CODEC_NONE} (none) or {CODEC_ZSTD} (zstd)")
 
 
 def _check_ranges(draft: BatchDraft) -> None:
     count = draft.record_count
     if not 1 <= count <= RECORDS_PER_BATCH_MAX:
-        raise _invalid("record_count", count, f"1 to {RECORDS_PER_BATCH_MAX}")
+        raise invalid("record_count", count, f"1 to {RECORDS_PER_BATCH_MAX}")
     if draft.last_offset_delta != count - 1:
-        raise _invalid(
+        raise invalid(
             "last_offset_delta", draft.last_offset_delta, f"{count - 1}, one below record_count"
         )
     if not 0 <= draft.uncompressed_bytes <= PAYLOAD_BYTES_MAX:
-        raise _invalid("uncompressed_bytes", draft.uncompressed_bytes, f"0 to {PAYLOAD_BYTES_MAX}")
+        raise invalid("uncompressed_bytes", draft.uncompressed_bytes, f"0 to {PAYLOAD_BYTES_MAX}")
     if abs(draft.first_timestamp_ms) > TIMESTAMP_MS_MAX:
-        raise _invalid("first_timestamp_ms", draft.first_timestamp_ms, _TIMESTAMPS)
+        raise invalid("first_timestamp_ms", draft.first_timestamp_ms, _TIMESTAMPS)
     if abs(draft.max_timestamp_ms) > TIMESTAMP_MS_MAX:
-        raise _invalid("max_timestamp_ms", draft.max_timestamp_ms, _TIMESTAMPS)
+        raise invalid("max_timestamp_ms", draft.max_timestamp_ms, _TIMESTAMPS)
     if draft.format_and_flags & HAS_PRODUCER:
         if draft.producer_epoch > SEQUENCE_MAX:
-            raise _invalid("producer_epoch", draft.producer_epoch, f"0 to {SEQUENCE_MAX}")
+            raise invalid("producer_epoch", draft.producer_epoch, f"0 to {SEQUENCE_MAX}")
         if draft.base_sequence > SEQUENCE_MAX:
-            raise _invalid("base_sequence", draft.base_sequence, f"0 to {SEQUENCE_MAX}")
+            raise invalid("base_sequence", draft.base_sequence, f"0 to {SEQUENCE_MAX}")
 
 
-def _invalid(name: str, value: int, allowed: str) -> StreamlogError:
+def invalid(name: str, value: int, allowed: str) -> StreamlogError:
+    """The refusal of a batch for one of its numbers."""
     return StreamlogError(Reason.INVALID_BATCH, f"{name} is {value}, it must be {allowed}")

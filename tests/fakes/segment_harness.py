@@ -215,7 +215,9 @@ class SegmentHarness:
         abandon(self.loop)
 
     def new_resources(self) -> SegmentResources:
-        return SegmentResources.create(self.disk, HarnessClock(self.loop), **self.limits)
+        return SegmentResources.create(
+            self.disk, HarnessClock(self.loop), worker=None, **self.limits
+        )
 
     def directory(self) -> SegmentDirectory:
         return SegmentDirectory(self.resources, DIRECTORY, IDENTITY, lambda: self.settings)

@@ -14,8 +14,9 @@ from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.log.segment_batches import DamagedSegment, SegmentBatches
 from streamlog.cli.records.printer import text_of
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
-from streamlog.model.batch import BatchHeader
-from streamlog.model.record_set import MalformedPayload, decode_payload, new_decompressor
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader
+from streamlog.model.kafka_records import records_of
+from streamlog.model.record_set import MalformedPayload
 
 
 def segment_files(paths: list[Path]) -> list[Path]:
@@ -60,6 +61,8 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
                 "control": header.control,
                 "max_timestamp_ms": header.max_timestamp_ms,
             }
+            if header.version == KAFKA_FORMAT_VERSION:
+                line["format"] = "kafka"
             if header.has_producer:
                 line["producer"] = [
                     header.producer_id,
@@ -82,10 +85,8 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
 def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:
     """The records of a batch, as JSON has them. Raises DamagedSegment."""
     try:
-        decoded = decode_payload(
-            payload, header.codec, header.uncompressed_bytes, new_decompressor()
-        )
-        for record in decoded.records if is_metadata else ():
+        records = list(records_of(header, payload))
+        for record in records if is_metadata else ():
             record.value = _without_secrets(record.value)
     except (MalformedPayload, DecodeError) as error:
         raise DamagedSegment(str(error)) from error
@@ -95,7 +96,7 @@ def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict
             **text_of("key", record.key if record.HasField("key") else None),
             **text_of("value", record.value if record.HasField("value") else None),
         }
-        for record in decoded.records
+        for record in records
     ]
 
 

@@ -16,8 +16,8 @@ import google_crc32c
 from google.protobuf.message import DecodeError
 
 from streamlog.model.batch import (
-    FORMAT_VERSION,
     FRAME_LENGTH_END,
+    NEWEST_FORMAT_VERSION,
     VERSION_MASK,
     BatchHeader,
     CorruptFrame,
@@ -122,8 +122,10 @@ class SegmentBatches:
         header = read_header(frame)
         check_frame(frame, 0, header)
         batch, identity = Batch(self.position, header, frame), self.info.identity
-        if (version := header.format_and_flags & VERSION_MASK) > FORMAT_VERSION:
-            raise CorruptFrame(0, f"format version {version}; this version knows {FORMAT_VERSION}")
+        if (version := header.format_and_flags & VERSION_MASK) > NEWEST_FORMAT_VERSION:
+            raise CorruptFrame(
+                0, f"format version {version}; this version knows {NEWEST_FORMAT_VERSION}"
+            )
         check_place(header, identity, self.end, 0)
         if header.term < self._term:
             raise CorruptFrame(0, f"term {header.term} comes after term {self._term}")

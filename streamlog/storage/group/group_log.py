@@ -182,6 +182,18 @@ class GroupLog:
         """Offset after the last data record, control entries not counted."""
         return self.segment_log.state.data_end
 
+    def data_end_before_nowait(self, offset: Offset) -> int | None:
+        """`data_end` of the prefix up to a batch boundary; None when memory does not say."""
+        log = self.segment_log
+        if log.state.exact and log.state.data_end <= offset:
+            return log.state.data_end
+        return log.tail.data_end_before(offset)
+
+    async def data_end_before(self, offset: Offset) -> int:
+        """The same from the files. Raises LogCorrupt, OffsetOutOfRange, OSError."""
+        state, _ = await self.segment_log.state_at(offset)
+        return state.data_end
+
     @property
     def size_bytes(self) -> int:
         """Bytes of all segments."""

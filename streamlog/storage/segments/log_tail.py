@@ -159,6 +159,14 @@ class LogTail:
             index += 1
         return found
 
+    def data_end_before(self, offset: int) -> int | None:
+        """Offset after the last data record below a frame's base; None when memory does not say."""
+        index = bisect_left(self._bases, offset, self._head)
+        if index == len(self._bases) or self._bases[index] != offset:
+            return None
+        undo = self._frames[index].undo
+        return None if undo is None else undo.data_end
+
     def frames_from(self, offset: int) -> list[bytes]:
         """Every frame whose base is at or above `offset`."""
         return [f.frame for f in self._frames[bisect_left(self._bases, offset, self._head) :]]

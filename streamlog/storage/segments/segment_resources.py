@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from replication.ports import Clock, Disk
+from replication.ports import Clock, Disk, Worker
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.segments.file_cache import OPEN_FILES_MAX, FileCache
 from streamlog.storage.segments.log_tail import TAIL_BYTES_MAX, TailMemory
@@ -84,6 +84,7 @@ class SegmentResources:
     tail_memory: TailMemory
     indexes: IndexCache
     damage: DamageReports
+    worker: Worker
 
     @staticmethod
     def create(
@@ -93,6 +94,7 @@ class SegmentResources:
         open_files_max: int = OPEN_FILES_MAX,
         tail_bytes_max: int = TAIL_BYTES_MAX,
         index_bytes_max: int = INDEX_BYTES_MAX,
+        worker: Worker | None = None,
     ) -> SegmentResources:
         """Make them with the node's limits."""
         return SegmentResources(
@@ -102,4 +104,5 @@ class SegmentResources:
             TailMemory(tail_bytes_max),
             IndexCache(index_bytes_max),
             DamageReports(),
+            worker or Worker(),
         )

@@ -15,7 +15,7 @@ import google_crc32c
 from replication.ports import File
 from streamlog.model.batch import (
     CONTROL,
-    FORMAT_VERSION,
+    NEWEST_FORMAT_VERSION,
     PREFIX_BYTES,
     VERSION_MASK,
     BatchHeader,
@@ -87,8 +87,10 @@ async def scan_segment(
             header = read_header(chunk, at)
             frame = chunk[at : at + header.frame_bytes]
             check_frame(frame, 0, header)  # a version is believed only of bytes that are sound
-            if header.format_and_flags & VERSION_MASK > FORMAT_VERSION:
-                raise UnknownVersion(path, header.format_and_flags & VERSION_MASK, FORMAT_VERSION)
+            if header.format_and_flags & VERSION_MASK > NEWEST_FORMAT_VERSION:
+                raise UnknownVersion(
+                    path, header.format_and_flags & VERSION_MASK, NEWEST_FORMAT_VERSION
+                )
             check_place(header, identity, end, at)
             control = header.format_and_flags & CONTROL
             index.append(

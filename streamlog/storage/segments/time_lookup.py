@@ -7,15 +7,15 @@ as far as the batches' largest timestamps, which producers state, are true.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from replication.errors import LogCorrupt
 from replication.types import Offset
-from streamlog.model.batch import BatchHeader, iterate_frames
-from streamlog.model.record_set import MalformedPayload, decode_payload, new_decompressor
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader, iterate_frames
+from streamlog.model.kafka_records import deltas_of
+from streamlog.model.record_set import MalformedPayload
 from streamlog.storage.segments.segment_log import SegmentLog
-from streamlog.v1 import record_pb2
 
 LOOKUP_BYTES: Final = 64 * 1024
 """Bytes of one read."""
@@ -73,13 +73,13 @@ async def find_record(
             if timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms:
                 continue
             payload = header.payload(frames, position)
-            found = _find_in_batch(log, header, payload, first, timestamp_ms)
+            found = await _find_in_batch(log, header, payload, first, timestamp_ms)
             if found is not None:
                 return found if found[0] < end else None
     return None
 
 
-def _find_in_batch(
+async def _find_in_batch(
     log: SegmentLog, header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
     base = header.base_offset
@@ -87,23 +87,23 @@ def _find_in_batch(
         return first, header.max_timestamp_ms
     if timestamp_ms is None and first == base and header.record_count == header.span:
         return first, header.first_timestamp_ms
-    for record in _records_of(log, header, payload):
-        found_ms = header.first_timestamp_ms + record.timestamp_delta_ms
-        late_enough = timestamp_ms is None or found_ms >= timestamp_ms
-        if late_enough and base + record.offset_delta >= first:
-            # Nobody has checked the deltas of single records, and answers have 64 bits.
-            return Offset(base + record.offset_delta), max(-(2**63), min(found_ms, 2**63 - 1))
-    return None
-
-
-def _records_of(
-    log: SegmentLog, header: BatchHeader, payload: bytes
-) -> Sequence[record_pb2.Record]:
+    search = partial(_search, header, payload, first, timestamp_ms)
     try:
-        record_set = decode_payload(
-            payload, header.codec, header.uncompressed_bytes, new_decompressor()
-        )
+        if header.version == KAFKA_FORMAT_VERSION:
+            return await log.directory.resources.worker.run(search)
+        return search()
     except MalformedPayload as error:
-        where = f"offset {header.base_offset}"
-        raise LogCorrupt(log.directory.identity.group_id, where, str(error)) from error
-    return record_set.records
+        raise LogCorrupt(log.directory.identity.group_id, f"offset {base}", str(error)) from error
+
+
+def _search(
+    header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
+) -> tuple[Offset, int] | None:
+    base = header.base_offset
+    for offset_delta, delta_ms in deltas_of(header, payload):
+        found_ms = header.first_timestamp_ms + delta_ms
+        late_enough = timestamp_ms is None or found_ms >= timestamp_ms
+        if late_enough and base + offset_delta >= first:
+            # Nobody has checked the deltas of single records, and answers have 64 bits.
+            return Offset(base + offset_delta), max(-(2**63), min(found_ms, 2**63 - 1))
+    return None

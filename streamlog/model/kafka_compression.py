@@ -1,0 +1,124 @@
+"""Decompresses the records of a batch in Kafka's format, within a bound.
+
+Batches are served as they came, so only what every Kafka client can read is taken: one whole frame
+and nothing behind it. Producers need not state the content's size; the frame's blocks bound it.
+
+cramjam is imported where it is used: most nodes never need it.
+
+Sources: RFC 1952, RFC 8878, the LZ4 frame format, snappy-java's stream format.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+from typing import Final
+
+import zstandard
+
+from streamlog.model.batch import CODEC_GZIP, CODEC_LZ4, CODEC_NONE, CODEC_SNAPPY, CODEC_ZSTD
+from streamlog.model.record_set import ZSTD_MAGIC, MalformedPayload
+
+RECORDS_BYTES_MAX: Final = 60 * 1024 * 1024
+"""Below PAYLOAD_BYTES_MAX by more than a conversion adds to one native batch."""
+BLOCKS_MAX: Final = 16_384
+
+_LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
+_LZ4_RATIO_MAX: Final = 255
+_XERIAL_HEADER: Final = b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01"
+
+
+def decompress(payload: bytes, codec: int) -> bytes:
+    """The records, at most RECORDS_BYTES_MAX of them. Raises MalformedPayload."""
+    if codec == CODEC_NONE:
+        return payload
+    import cramjam
+
+    readers = {CODEC_GZIP: _gzip, CODEC_SNAPPY: _snappy, CODEC_LZ4: _lz4, CODEC_ZSTD: _zstd}
+    _require(codec in readers, f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}")
+    try:
+        return readers[codec](payload)
+    except (zlib.error, zstandard.ZstdError, cramjam.DecompressionError) as error:
+        raise MalformedPayload(
+            f"the records do not decompress to {RECORDS_BYTES_MAX} bytes or fewer: {error}"
+        ) from None
+
+
+def _gzip(payload: bytes) -> bytes:
+    stream = zlib.decompressobj(16 + zlib.MAX_WBITS)
+    plain = stream.decompress(payload, RECORDS_BYTES_MAX + 1)
+    _check_size(len(plain))
+    _require(stream.eof and not stream.unused_data, "the records are not one whole gzip member")
+    return plain
+
+
+def _snappy(payload: bytes) -> bytes:
+    from cramjam import snappy
+
+    blocks = [payload]
+    if payload.startswith(_XERIAL_HEADER):
+        blocks, at = [], len(_XERIAL_HEADER)
+        for _ in _block_numbers():
+            start, at = at + 4, at + 4 + int.from_bytes(payload[at : at + 4], "big")
+            _require(start < at <= len(payload), "a snappy block is cut short")
+            blocks.append(payload[start:at])
+            if at == len(payload):
+                break
+    _check_size(sum(map(snappy.decompress_raw_len, blocks)))
+    return b"".join(bytes(snappy.decompress_raw(block)) for block in blocks)
+
+
+def _lz4(payload: bytes) -> bytes:
+    from cramjam import lz4
+
+    _require(payload.startswith(_LZ4_MAGIC) and len(payload) > 6, "the records are no lz4 frame")
+    flags, block_bytes_max = payload[4], 256 << 2 * (payload[5] >> 4 & 7)
+    _require(flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary")
+    # Flags 0x08, 0x10 and 0x04 add the content's size, a checksum of each block, and one of all.
+    at, bound = 15 if flags & 0x08 else 7, 0
+    for _ in _block_numbers():
+        if not (size := int.from_bytes(payload[at : at + 4], "little") & 0x7FFFFFFF):
+            break
+        at += size + (8 if flags & 0x10 else 4)
+        bound += min(block_bytes_max, size * _LZ4_RATIO_MAX)
+    at += 8 if flags & 0x04 else 4
+    _require(at == len(payload), "the records are not one whole lz4 frame")
+    plain = bytearray(min(bound, RECORDS_BYTES_MAX))
+    size = lz4.decompress_into(payload, plain)
+    return bytes(memoryview(plain)[:size])
+
+
+def _zstd(payload: bytes) -> bytes:
+    _require(payload.startswith(ZSTD_MAGIC), "the records are no zstd frame")
+    frame = zstandard.get_frame_parameters(payload)
+    if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
+        _check_size(frame.content_size)
+    at, bound = zstandard.frame_header_size(payload), 0
+    for _ in _block_numbers():
+        # From the lowest bit up: is it the last block, its type (1: one byte, repeated), its size.
+        word = int.from_bytes(payload[at : at + 3], "little")
+        at += 3 + (1 if word >> 1 & 3 == 1 else word >> 3)
+        bound += zstandard.BLOCKSIZE_MAX
+        if word & 1 or at >= len(payload):
+            break
+    _require(
+        at + 4 * frame.has_checksum == len(payload), "the records are not one whole zstd frame"
+    )
+    return zstandard.decompress(payload, max_output_size=min(bound, RECORDS_BYTES_MAX))
+
+
+def _block_numbers() -> Iterator[int]:
+    yield from range(BLOCKS_MAX)
+    raise MalformedPayload(f"the records are compressed in more than {BLOCKS_MAX} blocks")
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > RECORDS_BYTES_MAX:
+        raise MalformedPayload(
+            f"the records decompress to more than {RECORDS_BYTES_MAX} bytes: send smaller batches"
+        )
+
+
+def _require(condition: bool, otherwise: str) -> None:
+    if not condition:
+        raise MalformedPayload(otherwise)

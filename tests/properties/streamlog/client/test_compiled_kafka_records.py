@@ -1,0 +1,40 @@
+"""The compiled codec does with Kafka's records what Python does, or declines."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from streamlog.client import compiled
+from streamlog.model import kafka_records as python
+from tests.fakes.codecs import needs_codec
+from tests.fakes.kafka_batches import Event, record
+
+pytestmark = needs_codec
+
+contents = st.none() | st.binary(max_size=8) | st.just(bytes(130))
+headers = st.lists(st.tuples(st.sampled_from(["a", "name"]), contents), max_size=2)
+times = st.integers(-(2**63), 2**63 - 1)
+
+
+@given(st.lists(st.builds(Event, contents, contents, headers, times), min_size=1, max_size=3))
+def test_both_agree_on_sound_and_on_damaged_records(events):
+    codec, count = compiled.codec, len(events)
+    assert codec is not None
+    plain = b"".join(record(each, number, 0) for number, each in enumerate(events))
+    assert codec.check_kafka_records(plain, count) == python.check_kafka_records(plain, count)
+    native = python.kafka_to_native(plain, 0)
+    assert codec.kafka_to_native(plain, 0) == native
+    assert codec.native_to_kafka(native[0]) == python.native_to_kafka(native[0]) == plain
+    for other in damaged(plain):
+        converted = codec.kafka_to_native(other, 0)
+        if deltas := codec.check_kafka_records(other, count):
+            assert deltas == python.check_kafka_records(other, count)
+            assert converted == python.kafka_to_native(other, 0)
+    for other in damaged(native[0]):
+        codec.native_to_kafka(other)  # For the sanitizers: nodes convert only what protobuf took.
+
+
+def damaged(data):
+    for at in range(min(len(data), 40)):
+        yield data[:at]
+        for bit in (1, 2, 0x80):
+            yield data[:at] + bytes([data[at] ^ bit]) + data[at + 1 :]

@@ -1,0 +1,162 @@
+"""Kafka's record batch (magic 2) and the stored frame: the same records under another header.
+
+docs/formats.md has the bytes. Invariant: what `validated` lets pass, readers of both protocols can read.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, NamedTuple
+
+import google_crc32c
+
+from replication.ports import Worker
+from streamlog.broker.compression import BatchRecoder
+from streamlog.client import compiled
+from streamlog.model.batch import (
+    CODEC_GZIP,
+    CODEC_LZ4,
+    CODEC_NONE,
+    CODEC_SHIFT,
+    CODEC_SNAPPY,
+    CODEC_ZSTD,
+    HAS_PRODUCER,
+    KAFKA_FORMAT_VERSION,
+    KAFKA_RECORDS_PER_BATCH_MAX,
+    BatchDraft,
+    BatchHeader,
+    payload_crc32c,
+)
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.kafka_compression import decompress
+from streamlog.model.kafka_records import check_kafka_records
+from streamlog.model.record_set import MalformedPayload
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
+
+ON_LOOP_BYTES_MAX: Final = 1024 * 1024
+"""Of uncompressed records, which the compiled codec checks in one call."""
+
+_CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
+"""By Kafka's numbers."""
+_LOG_APPEND_TIME: Final = 1 << 3
+_MAGIC: Final = 2
+_UNCOUNTED_BYTES: Final = 12
+"""Base offset and length."""
+_UNCHECKED: Final = struct.Struct(">qiibI")
+_CHECKED: Final = struct.Struct(">HiqqqhiI")
+HEADER_BYTES: Final = _UNCHECKED.size + _CHECKED.size
+
+
+class _Checked(NamedTuple):
+    """The header's fields that the CRC covers."""
+
+    attributes: int
+    last_offset_delta: int
+    first_timestamp_ms: int
+    max_timestamp_ms: int
+    producer_id: int
+    producer_epoch: int
+    base_sequence: int
+    record_count: int
+
+
+def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
+    """What stands before the payload of a frame in Kafka's format when it is fetched."""
+    producer = (header.producer_id, header.producer_epoch, header.base_sequence)
+    checked = _CHECKED.pack(
+        _CODECS.index(header.codec) | (_LOG_APPEND_TIME if header.append_time else 0),
+        header.last_offset_delta,
+        header.first_timestamp_ms,
+        header.max_timestamp_ms,
+        *(producer if header.has_producer else (-1, -1, -1)),
+        header.record_count,
+    )
+    length = HEADER_BYTES - _UNCOUNTED_BYTES + len(payload)
+    return _UNCHECKED.pack(header.base_offset, length, -1, _MAGIC, _crc(checked, payload)) + checked
+
+
+def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
+    """What a producer sent for a partition, its header and CRC checked; `validated` completes it.
+
+    Raises CORRUPT_BATCH, INVALID_BATCH.
+    """
+    if len(batch) < HEADER_BYTES:
+        raise invalid("the batch's size", len(batch), f"{HEADER_BYTES} bytes or more")
+    _, length, _, magic, crc = _UNCHECKED.unpack_from(batch)
+    if magic != _MAGIC:
+        raise invalid("magic", magic, f"{_MAGIC}, as clients send since Kafka 0.11")
+    if length != (sent := len(batch) - _UNCOUNTED_BYTES):
+        raise invalid("the batch's length", length, f"{sent}: one whole batch for a partition")
+    checked, payload = batch[_UNCHECKED.size : HEADER_BYTES], batch[HEADER_BYTES:]
+    if crc != (found := _crc(checked, payload)):
+        raise StreamlogError(
+            Reason.CORRUPT_BATCH, f"the batch's CRC is {crc:#010x}, its bytes give {found:#010x}"
+        )
+    fields = _Checked._make(_CHECKED.unpack(checked))
+    if fields.attributes >= len(_CODECS):
+        allowed = "0 to 4, a compression: no append time, transactional or control batches"
+        raise invalid("attributes", fields.attributes, allowed)
+    if not 1 <= (count := fields.record_count) <= KAFKA_RECORDS_PER_BATCH_MAX:
+        raise invalid("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
+    if fields.last_offset_delta != count - 1:
+        raise invalid("the last offset delta", fields.last_offset_delta, f"{count - 1}")
+    draft = BatchDraft(
+        topic_id=topic_id,
+        partition=partition,
+        format_and_flags=KAFKA_FORMAT_VERSION | _CODECS[fields.attributes] << CODEC_SHIFT,
+        last_offset_delta=count - 1,
+        record_count=count,
+        first_timestamp_ms=fields.first_timestamp_ms,
+        max_timestamp_ms=0,
+        uncompressed_bytes=0,
+        payload=payload,
+        payload_checksum=0,
+    )
+    if fields.producer_id >= 0:
+        if (least := min(fields.producer_epoch, fields.base_sequence)) < 0:
+            raise invalid("the producer's epoch or sequence", least, "0 or more")
+        draft.format_and_flags |= HAS_PRODUCER
+        draft.producer_id, draft.producer_epoch = fields.producer_id, fields.producer_epoch
+        draft.base_sequence = fields.base_sequence
+    return draft
+
+
+async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> BatchDraft:
+    """The batch as its topic stores it, each record checked. Raises BATCH_TOO_LARGE, INVALID_BATCH."""
+    payload = draft.payload
+    check_size(payload, config.max_batch_bytes)
+    is_plain = draft.codec == CODEC_NONE and config.compression_type != "zstd"
+    if is_plain and len(payload) <= ON_LOOP_BYTES_MAX and (deltas := _fast_check(draft, payload)):
+        return _completed(draft, payload, *deltas)
+    return await worker.run(lambda: _validated(draft, config))
+
+
+def _validated(draft: BatchDraft, config: TopicConfig) -> BatchDraft:
+    try:
+        plain = decompress(draft.payload, draft.codec)
+        deltas = _fast_check(draft, plain) or check_kafka_records(plain, draft.record_count)
+    except MalformedPayload as error:
+        raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
+    draft = _completed(draft, plain, *deltas)
+    # A recoder of its own: threads can not share one.
+    return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
+
+
+def _fast_check(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
+    return compiled.codec.check_kafka_records(plain, draft.record_count) if compiled.codec else None
+
+
+def _completed(draft: BatchDraft, plain: bytes, least_ms: int, greatest_ms: int) -> BatchDraft:
+    """The largest timestamp is that of the records: some producers leave the header's unset."""
+    for delta_ms in (0, least_ms, greatest_ms):
+        if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
+            raise invalid("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")
+    draft.max_timestamp_ms = draft.first_timestamp_ms + greatest_ms
+    draft.uncompressed_bytes = len(plain)
+    draft.payload_checksum = payload_crc32c(draft, draft.payload)
+    return draft
+
+
+def _crc(checked: bytes, payload: bytes) -> int:
+    return int(google_crc32c.extend(google_crc32c.value(checked), payload))

@@ -1,0 +1,41 @@
+"""The partition that a request names, and what a reader is told when it can not have it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.ports import Call
+from streamlog.broker.error_mapping import to_streamlog_error
+from streamlog.broker.partition import Partition
+from streamlog.cluster.metadata.state import Topic
+from streamlog.kafka.api import Parts
+from streamlog.kafka.errors import ErrorCode, code_of
+from streamlog.model.errors import Reason, StreamlogError
+
+_TOLD_TO_READERS: Final = (
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+)
+
+
+def find_topic(parts: Parts, call: Call, name: str) -> Topic:
+    """Raises PERMISSION_DENIED, whether the topic exists or not, and UNKNOWN_TOPIC."""
+    call.permit.require(name)
+    if (topic := parts.cluster.view.topic(name)) is None:
+        raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
+    return topic
+
+
+def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
+    """Raises as `find_topic` and `Partitions.find_leader`."""
+    return parts.broker.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
+
+
+def code_for_reader(parts: Parts, method: str, failure: Exception) -> ErrorCode:
+    """Counts the refusal. Consumers retry after few codes, and fail at others that mean the same."""
+    error = to_streamlog_error(failure)
+    parts.counters.refuse(method, error.reason.name)
+    code = code_of(error)
+    if error.reason.info.retriable and code not in _TOLD_TO_READERS:
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return code

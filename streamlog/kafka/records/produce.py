@@ -1,0 +1,200 @@
+"""Produce and InitProducerId.
+
+Invariants:
+- A connection's batches are proposed in the order they came; only the waits for commits overlap.
+- Whatever `acks` says, success is told only of what a majority has fsynced.
+- A batch that may be stored after all is answered REQUEST_TIMED_OUT, which says so to every client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from replication.errors import ReplicationError
+from replication.ports import Call
+from streamlog.broker.error_mapping import to_streamlog_error
+from streamlog.broker.partition import Append
+from streamlog.broker.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
+from streamlog.broker.timestamps import check_timestamps
+from streamlog.kafka.api import CloseConnection, Parts, Request
+from streamlog.kafka.errors import ErrorCode, code_of, no_transactions
+from streamlog.kafka.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from streamlog.kafka.messages.produce import (
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceResponse,
+)
+from streamlog.kafka.records.batches import draft_of, validated
+from streamlog.kafka.records.leaders import find_topic
+from streamlog.model.batch import BatchDraft
+from streamlog.model.cluster_version import KAFKA
+from streamlog.model.errors import StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
+
+NO_TIMESTAMP: Final = -1
+BEGINNERS_MAX: Final = 10_000
+
+Answer = PartitionProduceResponse
+Entry = tuple[str, bytes, Answer]
+"""A topic's name, a batch, and what is told of it."""
+
+
+class Producers:
+    """Serves the Produce requests of a node."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._beginners: dict[tuple[int, int, int], None] = {}
+        """Producer, topic and partition of first batches that came and are not acknowledged."""
+
+    async def produce(self, request: Request[ProduceRequest]) -> ProduceResponse | None:
+        """Each partition succeeds or fails by itself."""
+        body = request.body
+        refusal = self._refusal(request)
+        code, message = refusal or (ErrorCode.REQUEST_TIMED_OUT, "no majority answered in time")
+        entries: list[Entry] = []
+        topics = []
+        for topic in body.topic_data:
+            answers = []
+            for data in topic.partition_data:
+                answers.append(Answer(data.index, code, base_offset=-1, error_message=message))
+                entries.append((topic.name, data.records or b"", answers[-1]))
+            topics.append(TopicProduceResponse(topic.name, answers))
+        if refusal is None:
+            await self._store(request, entries)
+        if body.acks:
+            return ProduceResponse(topics)
+        for _, _, answer in entries:
+            if answer.error_code:
+                raise CloseConnection(f"a batch with acks=0 failed: {answer.error_message}")
+        return None
+
+    def _refusal(self, request: Request[ProduceRequest]) -> tuple[ErrorCode, str] | None:
+        acks, state = request.body.acks, self._parts.cluster.view.state
+        if request.body.transactional_id:
+            return no_transactions(request.software)
+        if acks not in (-1, 0, 1):
+            return ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}, it must be 0, 1 or -1 (all)"
+        if state is not None and state.cluster_version < KAFKA:
+            return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT, (
+                f"Kafka's batches need cluster version {KAFKA}, and the cluster has"
+                f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`"
+            )
+        return None
+
+    async def _store(self, request: Request[ProduceRequest], entries: list[Entry]) -> None:
+        body, budget = request.body, self._parts.broker.produce_budget
+        received_ms = self._parts.clock.monotonic_ms()
+        size_bytes = sum(len(batch) + ENTRY_OVERHEAD_BYTES for _, batch, _ in entries)
+        await budget.take(size_bytes)
+        try:
+            commits = []
+            for count, entry in enumerate(entries, start=1):
+                if commit := await self._propose(request.call, entry, received_ms):
+                    commits.append(commit)
+                if count % ENTRIES_PER_TURN == 0:
+                    await asyncio.sleep(0)
+            request.let_next_begin()
+            if commits:  # They end with the leadership at the latest.
+                is_timed = body.acks and body.timeout_ms > 0
+                await asyncio.wait(commits, timeout=body.timeout_ms / 1_000 if is_timed else None)
+        finally:
+            budget.give(size_bytes)
+
+    async def _propose(
+        self, call: Call, entry: Entry, received_ms: float
+    ) -> asyncio.Future[None] | None:
+        """The answer is filled in by the time that the future, if there is one, is done."""
+        parts, (name, batch, answer) = self._parts, entry
+        try:
+            topic = find_topic(parts, call, name)
+            check_not_internal(name)
+            draft = draft_of(batch, topic.topic_id, answer.index)
+            if draft.has_producer and draft.base_sequence == 0:
+                self._beginners[_sequence_key(draft)] = None
+                if len(self._beginners) > BEGINNERS_MAX:
+                    del self._beginners[next(iter(self._beginners))]
+            partition = parts.broker.partitions.find_leader(topic.topic_id, answer.index)
+            draft = await validated(draft, topic.config, parts.worker)
+            append = partition.append(
+                draft, expected_end_offset=None, append_time_ms=self._stamp(draft, topic.config)
+            )
+        except (StreamlogError, ReplicationError) as error:
+            self._refuse(answer, error)
+            return None
+        proposed_ms = parts.clock.monotonic_ms()
+
+        def settle(ready: asyncio.Future[None] | None) -> None:
+            now_ms = parts.clock.monotonic_ms()
+            parts.counters.produce_ms.add(now_ms - received_ms)
+            answer.log_start_offset = partition.start
+            if failure := (ready.exception() if ready else None) or append.error:
+                self._refuse(answer, failure, draft)
+            else:
+                parts.counters.commit_ms.add(now_ms - proposed_ms)
+                self._acknowledge(answer, append, draft)
+
+        if append.ready is None:
+            settle(None)
+        else:
+            append.ready.add_done_callback(settle)
+        return append.ready
+
+    def _stamp(self, draft: BatchDraft, config: TopicConfig) -> int | None:
+        """Records without a time get that of the append: retention would take them for ancient."""
+        now_ms = self._parts.clock.wall_ms()
+        if config.message_timestamp_type == "append" or draft.max_timestamp_ms == NO_TIMESTAMP:
+            return now_ms
+        check_timestamps(draft, config, now_ms)
+        return None
+
+    def _acknowledge(self, answer: Answer, append: Append, draft: BatchDraft) -> None:
+        self._beginners.pop(_sequence_key(draft), None)
+        answer.error_code, answer.error_message = ErrorCode.NONE, None
+        answer.base_offset, answer.log_append_time_ms = append.base_offset, append.append_time_ms
+        counters = self._parts.counters.topic(draft.topic_id)
+        counters.acknowledged(draft.record_count, len(draft.payload), duplicate=append.duplicate)
+
+    def _refuse(
+        self, answer: Answer, failure: BaseException, draft: BatchDraft | None = None
+    ) -> None:
+        error = to_streamlog_error(failure)
+        self._parts.counters.refuse("Kafka/Produce", error.reason.name)
+        answer.error_code, answer.error_message = self._code(error, draft), error.message
+
+    def _code(self, error: StreamlogError, draft: BatchDraft | None) -> ErrorCode:
+        if draft is None or "expected_sequence" not in error.metadata:
+            return code_of(error)
+        # A producer that the log has forgotten, or whose topic was made anew, must raise its epoch.
+        # One whose first batch failed must only send that again. And none is told of a "duplicate"
+        # that is older than the window: it would take that for success.
+        if (
+            error.metadata["expected_sequence"] == "0"
+            and _sequence_key(draft) not in self._beginners
+        ):
+            return ErrorCode.UNKNOWN_PRODUCER_ID
+        return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+
+def _sequence_key(draft: BatchDraft) -> tuple[int, int, int]:
+    return draft.producer_id, draft.topic_id, draft.partition
+
+
+async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:
+    """Always a new id: without transactions, producers raise their epochs themselves."""
+    if request.body.transactional_id is not None:
+        code, _ = no_transactions(request.software)
+        return InitProducerIdResponse(error_code=code, producer_epoch=-1)
+    try:
+        given = await request.native("InitProducer", InitProducerRequest(), InitProducerResponse)
+    except StreamlogError as error:
+        is_passing = error.reason.info.retriable or error.reason.info.indefinite
+        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_passing else code_of(error)
+        return InitProducerIdResponse(error_code=code, producer_epoch=-1)
+    return InitProducerIdResponse(
+        producer_id=given.producer_id, producer_epoch=given.producer_epoch
+    )

@@ -23,6 +23,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from confluent_kafka import TopicPartition
+
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     Admin,
@@ -34,6 +36,9 @@ from streamlog.client import (
 )
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.v1 import log_service_pb2 as log
+from tests.fakes.kafka_batches import COMPRESSIONS, KINDS
+from tests.fakes.kafka_traffic import aiokafka_write, confluent_consumer, confluent_write
+from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENT
 from tests.fakes.raw_client import RawNode, good_batch
 
@@ -65,6 +70,7 @@ TOPICS: Final[dict[str, tuple[int, dict[str, str]]]] = {
         },
     ),
     "deleted": (1, {}),
+    "kafka": (1, SMALL_SEGMENTS),
 }
 PASSWORD: Final = "of an archive"
 BASE_MS: Final = 1_700_000_000_000
@@ -198,6 +204,17 @@ class Writer:
         self._stored(RecordMetadata(topic, 0, result.base_offset, stamp_ms), None, b"x")
         return {"entry": sent, "offset": result.base_offset}
 
+    async def send_as_kafka(self, cluster: LocalCluster) -> None:
+        """Each compression from two clients, who frame it differently; and a stamped batch."""
+        for topic, compression in (
+            *(("kafka", each) for each in COMPRESSIONS),
+            ("stamped", "none"),
+        ):
+            for write in (confluent_write, aiokafka_write):
+                for offset, event in (await write(cluster, topic, KINDS * 5, compression)).items():
+                    place = RecordMetadata(topic, 0, offset, event.timestamp_ms)
+                    self._stored(place, event.key, event.value, event.headers)
+
     def _stored(
         self,
         place: RecordMetadata,
@@ -299,10 +316,19 @@ async def commit(bootstrap: str, upto: int) -> None:
         await consumer.close(leave=False)
 
 
+def commit_as_kafka(cluster: LocalCluster, upto: int) -> None:
+    """As the member of a classic group."""
+    with confluent_consumer(cluster, "of-kafka") as consumer:
+        consumer.subscribe(["kafka"])
+        until(lambda: consumer.poll(0.1) and consumer.assignment(), "it has the partition")
+        for offset in range(upto - 15, upto + 1):
+            consumer.commit(offsets=[TopicPartition("kafka", 0, offset, "ü")], asynchronous=False)
+
+
 async def make(directory: Path) -> Contents:
     """Write `stopped` and `killed` into the directory; returns what is in them."""
     work = directory / "work"
-    cluster = LocalCluster(work, nodes=3)
+    cluster = LocalCluster(work, nodes=3, kafka=True)
     found: Contents = {}
     writer = Writer(cluster.bootstrap)
     try:
@@ -310,6 +336,8 @@ async def make(directory: Path) -> Contents:
         keys = {"early": await add_user(cluster.bootstrap, "early")}
         await fill(writer, cluster.bootstrap)
         await commit(cluster.bootstrap, 20)
+        await writer.send_as_kafka(cluster)
+        commit_as_kafka(cluster, 20)
         retried = await writer.send_as_producer("stamped")
         found["stopped"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
         writer.check(found["stopped"])
@@ -321,6 +349,8 @@ async def make(directory: Path) -> Contents:
         for name, partition in (("plain", 1), ("packed", 1), ("configured", 0)):
             await writer.send(name, partition, 20)
         await commit(cluster.bootstrap, 40)
+        await writer.send_as_kafka(cluster)
+        commit_as_kafka(cluster, 40)
         keys = {**keys, "late": await add_user(cluster.bootstrap, "late")}
         retried = await writer.send_as_producer("stamped")
         found["killed"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}

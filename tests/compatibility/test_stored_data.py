@@ -8,6 +8,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from confluent_kafka import TopicPartition
 
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Security
@@ -15,12 +16,14 @@ from tests.compatibility.make_archive import (
     PASSWORD,
     SETTINGS,
     Writer,
+    as_json,
     commit,
     contents,
     send_again,
 )
 from tests.fakes.cli_shell import Shell
-from tests.fakes.node_processes import until
+from tests.fakes.kafka_traffic import confluent_consumer, confluent_read
+from tests.fakes.node_processes import WAIT_SECONDS, until
 from tests.fakes.patience import PATIENT
 from tests.fakes.raw_client import RawNode
 
@@ -46,11 +49,13 @@ async def test_stored_data_opens_whole(
     directory = tmp_path / ended
     verify(directory)
 
-    cluster = LocalCluster(directory, nodes=3)
+    cluster = LocalCluster(directory, nodes=3, kafka="kafka" in stored["topics"])
     try:
         await cluster.start()
         assert await contents(cluster.bootstrap) == stored
         until(lambda: is_known(cluster, retried["entry"], retried["offset"]), "it is a duplicate")
+        if "kafka" in stored["topics"]:
+            await check_as_kafka(cluster, stored)
 
         writer = Writer(cluster.bootstrap)
         writer.acknowledged = {
@@ -91,6 +96,17 @@ def test_each_data_format_has_its_archive() -> None:
             listed = packed.extractfile("contents.json")
             assert listed is not None
             assert json.load(listed)["commit"].startswith(told[archive.name])
+
+
+async def check_as_kafka(cluster: LocalCluster, stored) -> None:
+    """Kafka's clients find their records and their group's offset."""
+    for topic in ("kafka", "stamped"):
+        events = (await confluent_read(cluster, topic)).items()
+        records = [as_json(at, e.timestamp_ms, e.key, e.value, e.headers) for at, e in events]
+        assert records == stored["topics"][topic]["partitions"][0]["records"]
+    with confluent_consumer(cluster, "of-kafka") as consumer:
+        (found,) = consumer.committed([TopicPartition("kafka", 0)], WAIT_SECONDS)
+    assert [found.offset, found.metadata] == stored["groups"]["of-kafka"]["kafka/0"]
 
 
 def verify(directory: Path) -> None:

@@ -43,6 +43,7 @@ proto: install  ## Generate Python, the API reference and test vectors from prot
 
 kafka-protocol: install  ## Generate streamlog/kafka/messages from Kafka's schemas; needs Maven.
 	$(BIN)/python -m contract.kafka
+	$(BIN)/python -m streamlog.kafka.documentation > docs/kafka-apis.md
 
 BUF := $(CURDIR)/var/buf/node_modules/.bin/buf
 BUF_VERSION := 1.75.0

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
+import socket
 import subprocess
 import sys
 import urllib.request
@@ -14,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli import profiles
-from streamlog.cli.node.local_cluster import _is_free
+from streamlog.cli.node.local_cluster import LocalCluster, _is_free
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 
@@ -70,6 +72,8 @@ def test_a_cluster_that_is_restarted_keeps_its_data(tmp_path: Path) -> None:
             greeting = until_greeted(process)
             assert f"127.0.0.1:{port}" in greeting
             assert f"127.0.0.1:{port + 1}" in greeting
+            kafka = re.findall(r"bootstrap.servers=127.0.0.1:(\d+),", greeting)
+            socket.create_connection(("127.0.0.1", int(kafka[0])), TIMEOUT_S).close()
             for number in (2, 3):
                 url = f"http://127.0.0.1:{port + number}/metrics"
                 assert url in greeting
@@ -82,6 +86,15 @@ def test_a_cluster_that_is_restarted_keeps_its_data(tmp_path: Path) -> None:
             process.send_signal(signal.SIGINT)
             assert process.wait(TIMEOUT_S) == 0
         assert not node.serves()
+
+
+def test_kafka_takes_other_ports_when_its_own_are_in_use(tmp_path: Path) -> None:
+    """A --port that leaves room only for nodes and metrics works."""
+    port = int(free_addresses(3)[0].rpartition(":")[2])
+    usual = LocalCluster(tmp_path, 1, [port], kafka=True).kafka_bootstrap
+    assert usual == f"127.0.0.1:{port + 2}"
+    with socket.create_server(("127.0.0.1", port + 2)):
+        assert LocalCluster(tmp_path, 1, [port], kafka=True).kafka_bootstrap != usual
 
 
 def test_what_it_prints_works(tmp_path: Path) -> None:

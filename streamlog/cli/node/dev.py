@@ -23,6 +23,7 @@ NODES = 3
 NODES_MAX = 9
 SLOW_START_S = 5.0
 """After so long without a word, somebody at the terminal wonders."""
+KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 WATCH_PAUSE_SECONDS = 0.5
 
 
@@ -56,7 +57,8 @@ def register(application: typer.Typer) -> None:
             typer.Option(
                 metavar="PORT",
                 parser=whole_number(1, PORT_MAX - 2 * NODES_MAX),
-                help="Port of the first node; others follow, then those of their metrics.",
+                help="Port of the first node; others follow, then those of their metrics, then"
+                " those for Kafka's clients.",
             ),
         ] = 9092,
         secure: Annotated[
@@ -81,7 +83,7 @@ def register(application: typer.Typer) -> None:
 def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
     from streamlog.host import process
 
-    cluster = LocalCluster(directory, nodes, range(port, port + nodes), secure=secure)
+    cluster = LocalCluster(directory, nodes, range(port, port + nodes), secure=secure, kafka=True)
 
     async def start() -> None:
         await cluster.start()
@@ -135,6 +137,8 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
         [
             f"{counted(len(nodes), 'node')} serving; data in {cluster.directory}",
             *(f"  node {node}  {address}" for node, address in nodes.items()),
+            f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
+            *([f"  {KAFKA_LOGIN} ssl.ca.location={ca}"] if cluster.secure else []),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
             *(closed if cluster.secure else []),

@@ -68,7 +68,7 @@ def _is_free(port: int) -> bool:
         attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             attempt.bind((HOST, port))
-        except OSError:
+        except (OSError, OverflowError):
             return False
         return True
 
@@ -89,13 +89,15 @@ class LocalCluster:
         """`ports`: of the nodes in order, and as many above the last one for what operators ask
         them; free ones are chosen when none are given. `secure`: with TLS, logins and audit files;
         `start` makes certificates and the admin's password where there are none. `kafka`: with
-        listeners for Kafka's clients, on the ports above those for operators."""
+        listeners for Kafka's clients, on the ports above those for operators if these are free."""
         chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
         self.operations = {n: f"{HOST}:{chosen[nodes - 1] + n}" for n in range(1, nodes + 1)}
         """Where the nodes answer /metrics, /healthz and /readyz."""
-        self.kafka = {n: f"{HOST}:{chosen[nodes - 1] + nodes + n}" for n in self.addresses if kafka}
+        above = [chosen[nodes - 1] + nodes + n for n in self.addresses if kafka]
+        above = above if all(map(_is_free, above)) else free_ports(nodes)
+        self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(above, start=1)}
         self.secure = secure
         self.certs = directory / "certs"
         self.ca_file = self.certs / "ca.crt"

@@ -1,0 +1,48 @@
+"""Renders `docs/kafka-apis.md` from the generated messages.
+
+python -m streamlog.kafka.documentation > docs/kafka-apis.md
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from pkgutil import iter_modules
+
+from streamlog.kafka import messages
+from streamlog.kafka.codec import Message
+
+_HEAD = """# Kafka's APIs and versions
+
+What a Kafka listener serves; generated, and compared with a node's answer by a test. Any other request
+closes its connection. [access-rules.md](access-rules.md#kafka) has the rights that each needs.
+
+ApiVersions shows Produce and SaslHandshake from version 0, which librdkafka looks for and does not use.
+
+| key | API | versions |
+|---|---|---|
+"""
+
+
+def message_classes(suffix: str = "") -> list[type[Message]]:
+    """Those whose names end so."""
+    return [
+        each
+        for module in iter_modules(messages.__path__, f"{messages.__name__}.")
+        for name, each in vars(import_module(module.name)).items()
+        if name.endswith(suffix) and hasattr(each, "VERSIONS")
+    ]
+
+
+def render() -> str:
+    """The page."""
+    rows = []
+    for kind in sorted(message_classes("Request"), key=lambda kind: kind.KEY):
+        first, *later = kind.VERSIONS
+        versions = f"{first} to {later[-1]}" if later else first
+        rows.append(f"| {kind.KEY} | {kind.__name__.removesuffix('Request')} | {versions} |\n")
+    return _HEAD + "".join(rows)
+
+
+if __name__ == "__main__":
+    sys.stdout.write(render())

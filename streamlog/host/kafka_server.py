@@ -89,8 +89,9 @@ class KafkaListener(Acceptor):
             context = self._tls().mutual if protocol == KAFKA_MTLS else self._tls().context
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         peer = f"{_as_grpc_has_it(host)}:{accepted.getpeername()[1]}"
-        transport, stream = await self._loop.connect_accepted_socket(
-            _Stream, socket.socket(fileno=accepted.detach()), ssl=context
+        stream = _Stream()  # With TLS, uvloop returns a protocol of its own.
+        transport, _ = await self._loop.connect_accepted_socket(
+            lambda: stream, socket.socket(fileno=accepted.detach()), ssl=context
         )
         if not self._has_room(host):  # Others may have been faster.
             transport.abort()

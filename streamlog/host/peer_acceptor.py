@@ -1,4 +1,4 @@
-"""The sockets of the port for nodes, and each connection until its TLS handshake is over.
+"""The sockets of a port for nodes or Kafka's clients, and each connection until its TLS handshake is over.
 
 The loop's own server is not used: it hides handshakes that are under way or have failed, keeps its
 first CAs for ever, and can not take TLS and clear text on one port. The first byte tells those apart.

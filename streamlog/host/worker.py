@@ -13,7 +13,7 @@ THREADS: Final = 2
 
 
 class ThreadWorker(Worker):
-    """Its threads begin with the first work, and end with it. Callers bound how much waits."""
+    """Its threads begin with the first work. Callers bound how much waits."""
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, "streamlog-worker")

@@ -99,6 +99,7 @@ async def test_frames_of_a_client_that_has_left_are_served_for_a_while(
     await until(lambda: server.streams)
     server.writers[0].write_eof()
     await reader.read()
+    await asyncio.sleep(0.05)
     if in_time:
         server.may_read.set()
     await until(lambda: not server.streams)

@@ -273,8 +273,8 @@ def test_listeners_are_parsed_and_read_back() -> None:
         ),
         ("clients=grpc@127.0.0.1:1", "none of clients, nodes, local"),
         (
-            "x=kafka@127.0.0.1:1",
-            "'x=kafka@127.0.0.1:1' is not allowed: a protocol that is one of grpc",
+            "x=amqp@127.0.0.1:1",
+            "'x=amqp@127.0.0.1:1' is not allowed: a protocol that is one of grpc",
         ),
         ("x=grpc@127.0.0.1", "host:port with a port of 0 to 65535, not '127.0.0.1'"),
         ("x=grpc@127.0.0.1:1/there", "host:port with a port of 0 to 65535, not 'there'"),

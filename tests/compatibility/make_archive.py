@@ -36,7 +36,7 @@ from streamlog.client import (
 )
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.v1 import log_service_pb2 as log
-from tests.fakes.kafka_batches import COMPRESSIONS, KINDS
+from tests.fakes.kafka_batches import COMPRESSIONS, KINDS, Event
 from tests.fakes.kafka_traffic import aiokafka_write, confluent_consumer, confluent_write
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENT
@@ -204,14 +204,14 @@ class Writer:
         self._stored(RecordMetadata(topic, 0, result.base_offset, stamp_ms), None, b"x")
         return {"entry": sent, "offset": result.base_offset}
 
-    async def send_as_kafka(self, cluster: LocalCluster) -> None:
+    async def send_as_kafka(self, cluster: LocalCluster, events: Sequence[Event]) -> None:
         """Each compression from two clients, who frame it differently; and a stamped batch."""
         for topic, compression in (
             *(("kafka", each) for each in COMPRESSIONS),
             ("stamped", "none"),
         ):
             for write in (confluent_write, aiokafka_write):
-                for offset, event in (await write(cluster, topic, KINDS * 5, compression)).items():
+                for offset, event in (await write(cluster, topic, events, compression)).items():
                     place = RecordMetadata(topic, 0, offset, event.timestamp_ms)
                     self._stored(place, event.key, event.value, event.headers)
 
@@ -336,7 +336,7 @@ async def make(directory: Path) -> Contents:
         keys = {"early": await add_user(cluster.bootstrap, "early")}
         await fill(writer, cluster.bootstrap)
         await commit(cluster.bootstrap, 20)
-        await writer.send_as_kafka(cluster)
+        await writer.send_as_kafka(cluster, KINDS * 5)
         commit_as_kafka(cluster, 20)
         retried = await writer.send_as_producer("stamped")
         found["stopped"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
@@ -349,7 +349,7 @@ async def make(directory: Path) -> Contents:
         for name, partition in (("plain", 1), ("packed", 1), ("configured", 0)):
             await writer.send(name, partition, 20)
         await commit(cluster.bootstrap, 40)
-        await writer.send_as_kafka(cluster)
+        await writer.send_as_kafka(cluster, KINDS)  # A full segment would get no index now.
         commit_as_kafka(cluster, 40)
         keys = {**keys, "late": await add_user(cluster.bootstrap, "late")}
         retried = await writer.send_as_producer("stamped")

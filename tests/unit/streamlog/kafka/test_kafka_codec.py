@@ -6,10 +6,13 @@ import pytest
 
 from contract.kafka import ROOT
 from jepsen_like.fuzz.kafka import sample
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog.kafka.codec import ELEMENTS_MAX, Malformed, decode, encode
 from streamlog.kafka.documentation import message_classes, render
+from streamlog.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.kafka.messages.delete_groups import DeleteGroupsRequest
 from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
+from tests.fakes.kafka_world import KafkaWorld
 
 
 def test_every_version_of_every_message_comes_back():
@@ -55,3 +58,8 @@ def test_secrets_are_in_no_repr():
 
 def test_the_page_of_apis_is_current():
     assert (ROOT / "docs/kafka-apis.md").read_text() == render()
+    with silence():
+        world = KafkaWorld(nodes=1)
+        served = {each.api_key for each in world.kafka().ask(ApiVersionsRequest()).api_keys}
+        world.dispose()
+    assert served == {kind.KEY for kind in message_classes("Request")}

@@ -13,7 +13,7 @@ from streamlog.cli.operators.arrivals import listed
 from streamlog.cli.output import table, time_text
 from streamlog.model import cluster_version
 from streamlog.model.node_security import NodeSecurity
-from streamlog.model.settings.address import CLIENTS, GRPC
+from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS, GRPC_TLS
 
 _STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
     (
@@ -22,7 +22,7 @@ _STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
     ),
     (lambda node: node.peer_tls == "optional", "restart {} with peer.tls = required"),
     (
-        lambda node: set(node.listeners.values()) == {GRPC},
+        lambda node: {GRPC_TLS, GRPC_MTLS}.isdisjoint(node.listeners.values()),
         "restart {} with a grpc-tls listener in listeners",
     ),
     (

@@ -17,6 +17,12 @@ def test_an_open_cluster_is_warned_of() -> None:
     assert old.warnings()[1] == "next step to close it: streamlog cluster raise-version"
 
 
+def test_a_kafka_listener_gives_native_clients_no_tls() -> None:
+    """Their step is not skipped."""
+    node = replace(CLOSED, listeners={"clients": "grpc", "kafka": "kafka-tls"})
+    assert "a grpc-tls listener" in str(Protection(4, {1: node}).next_step)
+
+
 def test_one_node_keeps_a_cluster_open() -> None:
     """By either port; the step is for that node."""
     for lax in (replace(CLOSED, peer_tls="optional"), replace(CLOSED, authentication="optional")):

@@ -41,7 +41,7 @@ from streamlog.host.accepted_sockets import (
     in_slices,
     peer_of,
 )
-from streamlog.host.log_limit import LogLimit
+from streamlog.model.log_limit import LogLimit
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
 CALL_BYTES: Final = 16 << 10
@@ -87,7 +87,7 @@ class ConnectionLimits:
         self._callers: dict[Peer, Caller] = {}
         self._anonymous_calls = 0
         self._active = asyncio.Event()
-        self._log_limit = LogLimit()
+        self._log_limit = LogLimit(time.monotonic)
 
     def caller(self, peer: str) -> Caller:
         """Of a call that begins; `peer` as gRPC names it."""

@@ -13,12 +13,13 @@ import logging
 import os
 import re
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr
 from typing import Final
 from urllib.parse import unquote
 
-from streamlog.host.log_limit import LogLimit
+from streamlog.model.log_limit import LogLimit
 
 VERBOSITY: Final = "GRPC_VERBOSITY"
 STANDARD_ERROR: Final = 2
@@ -63,7 +64,7 @@ def handshake_failures_logged() -> Iterator[None]:
 
 
 def _read(source: int) -> None:
-    limit, abandoned = LogLimit(), LogLimit()
+    limit, abandoned = LogLimit(time.monotonic), LogLimit(time.monotonic)
     with os.fdopen(source, errors="replace") as lines:
         while line := lines.readline(LINE_CHARACTERS_MAX):
             if not _OF_GRPC.match(line):

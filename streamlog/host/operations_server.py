@@ -30,9 +30,9 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any, Final, Protocol
 
-from streamlog.host.log_limit import LogLimit
 from streamlog.host.process import OUT_OF_DESCRIPTORS
 from streamlog.host.tls import ListenerTls, reason_of
+from streamlog.model.log_limit import LogLimit
 
 CONNECTIONS_MAX: Final = 16
 REQUEST_BYTES_MAX: Final = 8 * 1024
@@ -122,7 +122,7 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         self.ask, self.loop = ask, asyncio.get_running_loop()
         self._tls, self._handshake_timeout_ms = tls, handshake_timeout_ms
-        self._log_limit = LogLimit()
+        self._log_limit = LogLimit(time.monotonic)
         self._free = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _Handler)
 

@@ -13,15 +13,16 @@ import asyncio
 import errno
 import logging
 import socket
+import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_trust import PeerTrust
 from streamlog.host.tls import PeerTls, reason_of
+from streamlog.model.log_limit import LogLimit
 
 HANDSHAKES_MAX: Final = 256
 HANDSHAKES_PER_ADDRESS_MAX: Final = 128
@@ -46,7 +47,7 @@ class Acceptor(ABC):
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshakes: dict[asyncio.Task[None], str] = {}
         """With the host of each, oldest first."""
-        self._log_limit = LogLimit()
+        self._log_limit = LogLimit(time.monotonic)
 
     async def bind(self, host: str, port: int) -> int:
         """Listen on every address of the host; returns the port, for 0 one that the system chose.

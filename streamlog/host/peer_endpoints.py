@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
@@ -17,9 +18,9 @@ from google.protobuf.message import DecodeError
 from replication.ports import CallFailed, StatusCode
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.host.grpc_client import ask
-from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_frames import VERSION
 from streamlog.host.tls import Certificates
+from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.address import PORT_MAX
 
 SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
@@ -48,7 +49,7 @@ class Endpoints:
         self._unreachable: dict[str, int] = {}
         """Ports that no connection led to; the node is told when it is asked next."""
         self._turns = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
-        self._log_limit = LogLimit()
+        self._log_limit = LogLimit(time.monotonic)
 
     async def find(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
         """Ask the node. Raises CallFailed."""

@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+import time
 from collections.abc import Mapping
 from functools import partial
 from typing import Final
@@ -29,7 +30,6 @@ from replication.ports import (
     StatusCode,
     StreamHandler,
 )
-from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_acceptor import PeerAcceptor
 from streamlog.host.peer_frames import (
     SERVER_PREFACE,
@@ -42,6 +42,7 @@ from streamlog.host.peer_frames import (
 from streamlog.host.peer_protocol import PeerConnection
 from streamlog.host.peer_trust import FOR_REMOVED_NODES, CertificateRefused, PeerTrust
 from streamlog.host.tls import PeerTls
+from streamlog.model.log_limit import LogLimit
 
 STREAMS_MAX: Final = 1_000
 """Connections of one listener, those without a preface included; a further one is turned away."""
@@ -238,7 +239,7 @@ class NodeListener:
         self.message_bytes_max = message_bytes_max
         self.trust = trust
         self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
-        self.log_limit = LogLimit()
+        self.log_limit = LogLimit(time.monotonic)
         self.listener_id = secrets.randbits(64)
         """Callers give it: a port may belong to another node by the time they come."""
         self._connections: dict[ServerConnection, None] = {}

@@ -17,9 +17,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.host.log_limit import LogLimit
 from streamlog.host.peer_protocol import PeerConnection
 from streamlog.host.tls import Certificates, PeerTls, node_named
+from streamlog.model.log_limit import LogLimit
 
 FOR_REMOVED_NODES: Final = "/streamlog.cluster.v1.ClusterService/DescribeNode"
 """How a node learns that it was removed, and stops; it changes nothing."""
@@ -79,7 +79,7 @@ class PeerTrust:
 
     def review(self) -> None:
         """End the connections whose handshake proves nothing any more."""
-        limit = LogLimit()
+        limit = LogLimit(time.monotonic)
         for connection, verified in list(self._verified.items()):
             try:
                 self._check(verified)

@@ -26,11 +26,12 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.cli.certs import authority, directory
 from streamlog.client.connections import grpc_transport
 from streamlog.cluster import calls
-from streamlog.host import log_limit, peer_acceptor, peer_client, peer_server, peer_trust
+from streamlog.host import peer_acceptor, peer_client, peer_server, peer_trust
 from streamlog.host.grpc_client import ask
 from streamlog.host.network import NodeAndClientListener, NodeNetwork
 from streamlog.host.peer_endpoints import ENDPOINT, OPENING_MAX, SERVICE
 from streamlog.host.peer_frames import SERVER_PREFACE, client_preface
+from streamlog.model import log_limit
 from streamlog.model.settings.node import NodeConfig
 
 pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")

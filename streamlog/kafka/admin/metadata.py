@@ -1,0 +1,149 @@
+"""Metadata and DescribeCluster, as this node knows them. It names itself as the controller: every node
+takes changes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from replication.types import NodeId
+from streamlog.broker.leaders import known_leader
+from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.cluster.metadata.state import Partition, Topic
+from streamlog.kafka.api import Parts, Request
+from streamlog.kafka.authorized_operations import authorized_operations
+from streamlog.kafka.errors import ErrorCode, code_of
+from streamlog.kafka.messages.describe_cluster import (
+    DescribeClusterBroker,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+)
+from streamlog.kafka.messages.metadata import (
+    MetadataRequest,
+    MetadataResponse,
+    MetadataResponseBroker,
+    MetadataResponsePartition,
+    MetadataResponseTopic,
+)
+from streamlog.kafka.topic_ids import NO_UUID, topic_of, uuid_of
+from streamlog.model.access.entries import ResourceType
+from streamlog.model.errors import StreamlogError
+from streamlog.model.internal_topics import is_internal
+from streamlog.model.settings.address import host_of, port_of
+
+ENTRIES_AT_ONCE: Final = 500
+"""After so many topics and partitions the event loop does other work first."""
+_BROKERS: Final = 1
+
+
+def brokers(parts: Parts, listener: str) -> list[tuple[NodeId, str, int, str | None]]:
+    """Id, host, port and rack of the nodes that live and have that listener."""
+    live = parts.group_host.live_nodes()
+    return [
+        (node.node_id, host_of(at), port_of(at), node.rack or None)
+        for node in parts.cluster.view.nodes()
+        if node.node_id in live and (at := dict(node.listeners).get(listener))
+    ]
+
+
+async def describe_cluster(
+    parts: Parts, request: Request[DescribeClusterRequest]
+) -> DescribeClusterResponse:
+    """For every user, as Metadata tells the same."""
+    view, call = parts.cluster.view, request.call
+    if request.body.endpoint_type != _BROKERS:
+        return DescribeClusterResponse(
+            error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE,
+            error_message="every node is a broker: give it as bootstrap.servers",
+        )
+    answer = DescribeClusterResponse(
+        cluster_id=format(view.cluster_id, "032x"),
+        controller_id=parts.settings.now.node_id,
+        brokers=[DescribeClusterBroker(*each) for each in brokers(parts, call.listener)],
+    )
+    if request.body.include_cluster_authorized_operations:
+        allowed = authorized_operations(view, call, ResourceType.CLUSTER)
+        answer.cluster_authorized_operations = allowed
+    return answer
+
+
+async def metadata(parts: Parts, request: Request[MetadataRequest]) -> MetadataResponse:
+    """Each topic is told once, however often it is named."""
+    return await _Answer(parts, request).make()
+
+
+class _Answer:
+    def __init__(self, parts: Parts, request: Request[MetadataRequest]) -> None:
+        self._request, self._view, self._host = request, parts.cluster.view, parts.group_host
+        self._node_id = parts.settings.now.node_id
+        self._brokers = brokers(parts, request.call.listener)
+        self._reachable = {node_id for node_id, *_ in self._brokers}
+        self._live = self._host.live_nodes()
+        self._entries = 0
+
+    async def make(self) -> MetadataResponse:
+        view, body, call = self._view, self._request.body, self._request.call
+        wanted: list[str | bytes]
+        if body.topics is None or not (body.topics or self._request.version):
+            wanted = [each.name for each in view.topics() if call.permit.allows(each.name)]
+        else:
+            wanted = [t.name or "" if t.topic_id == NO_UUID else t.topic_id for t in body.topics]
+        answer = MetadataResponse(
+            brokers=[MetadataResponseBroker(*each) for each in self._brokers],
+            cluster_id=format(view.cluster_id, "032x"),
+            controller_id=self._node_id,
+            topics=[await self._topic_or_error(each) for each in dict.fromkeys(wanted)],
+        )
+        if body.include_cluster_authorized_operations:
+            allowed = authorized_operations(view, call, ResourceType.CLUSTER)
+            answer.cluster_authorized_operations = allowed
+        return answer
+
+    async def _topic_or_error(self, wanted: str | bytes) -> MetadataResponseTopic:
+        await self._count_entry()
+        permit = self._request.call.permit
+        try:
+            if isinstance(wanted, bytes):
+                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, None, wanted)
+                if topic := topic_of(self._view, wanted):
+                    permit.require(topic.name)
+            else:
+                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, wanted)
+                permit.require(wanted)
+                check_topic_name(wanted)
+                topic = self._view.topic(wanted)
+        except StreamlogError as error:
+            topic, refusal.error_code = None, code_of(error)
+        return await self._topic(topic) if topic else refusal
+
+    async def _topic(self, topic: Topic) -> MetadataResponseTopic:
+        answer = MetadataResponseTopic(
+            name=topic.name,
+            topic_id=uuid_of(self._view, topic.topic_id),
+            is_internal=is_internal(topic.name),
+            partitions=[await self._partition(each) for each in topic.partitions],
+        )
+        if self._request.body.include_topic_authorized_operations:
+            answer.topic_authorized_operations = authorized_operations(
+                self._view, self._request.call, ResourceType.TOPIC, topic.name
+            )
+        return answer
+
+    async def _partition(self, partition: Partition) -> MetadataResponsePartition:
+        await self._count_entry()
+        leader = known_leader(self._host, self._node_id, partition.group_id, self._live)
+        leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
+        nodes = list({each.node_id: None for each in partition.replicas + partition.leaving})
+        return MetadataResponsePartition(
+            ErrorCode.LEADER_NOT_AVAILABLE if leader_id < 0 else ErrorCode.NONE,
+            partition.number,
+            leader_id,
+            replica_nodes=nodes,
+            isr_nodes=[node for node in nodes if node in self._live],
+            offline_replicas=[node for node in nodes if node not in self._reachable],
+        )
+
+    async def _count_entry(self) -> None:
+        self._entries += 1
+        if self._entries % ENTRIES_AT_ONCE == 0:
+            await asyncio.sleep(0)

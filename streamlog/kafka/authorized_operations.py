@@ -1,0 +1,25 @@
+"""What a user may do with a resource, as the bit field of KIP-430."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.ports import Call
+from streamlog.access.permit import UserPermit
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import ANY, OPERATIONS, Operation, ResourceType
+
+DESCRIBE_CONFIGS: Final = 10
+"""Kafka's operation; here DESCRIBE includes it."""
+
+
+def authorized_operations(
+    view: ClusterView, call: Call, resource_type: ResourceType, name: str = ANY
+) -> int:
+    """Operations have the same numbers in both protocols."""
+    allowed = list(OPERATIONS[resource_type])
+    if isinstance(call.permit, UserPermit):
+        policy, identity = view.policy, call.permit.identity
+        user = policy.principals_of(identity.user, identity.given_roles)
+        allowed = [op for op in allowed if policy.decide(user, op, resource_type, name).allowed]
+    return sum(1 << each for each in allowed) | (Operation.DESCRIBE in allowed) << DESCRIBE_CONFIGS

@@ -1,9 +1,12 @@
-"""Brings the TLS handshakes that fail at gRPC's listeners into the node's log.
+"""Brings the handshakes that fail at gRPC's listeners into the node's log.
 
 gRPC's core tells of them only on standard error, at its level INFO, without the peer, and a line each
 time. So descriptor 2 becomes a pipe that a thread reads, and `sys.stderr` leads to where that led.
 Other lines can hold a client's text, so they are not passed on as they are: those of gRPC are dropped, as
 they are without this, and of the rest the log gets one now and then.
+
+Of a client that speaks another protocol, such as TLS at a clear-text listener, gRPC tells only in a trace
+of every frame. Such a client is known here by a connection that no call follows.
 """
 
 from __future__ import annotations
@@ -14,21 +17,27 @@ import os
 import re
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr
 from typing import Final
 from urllib.parse import unquote
 
+from streamlog.host.accepted_sockets import peer_of
 from streamlog.model.log_limit import LogLimit
 
 VERBOSITY: Final = "GRPC_VERBOSITY"
 STANDARD_ERROR: Final = 2
 LINE_CHARACTERS_MAX: Final = 1 << 16
 STOP_TIMEOUT_S: Final = 1.0
+FIRST_CALL_S: Final = 2.0
 _OF_GRPC = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
 _HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
 _ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
 """Only the trace tells of it: gRPC's clients hang up without an alert when they distrust a CA."""
+_ACCEPTED = re.compile(
+    r"error=OK .*auth_context=.*local_address=[^,]+:(\d+), .*peer_address=([^,]+), .*server_credentials="
+)
 _MEANINGS: Final = {
     "WRONG_VERSION_NUMBER": "the other side speaks clear text",
     "HTTP_REQUEST": "the other side speaks clear text",
@@ -36,6 +45,35 @@ _MEANINGS: Final = {
 }
 
 _LOG = logging.getLogger(__name__)
+
+
+class FirstCalls:
+    """Finds connections without a call. Peers are named as gRPC does. Three threads use it."""
+
+    def __init__(self) -> None:
+        self._accepted: deque[dict[str, int]] = deque([{}], maxlen=2)
+        # One period more on each side: a call can be here before the line about its connection.
+        self._called: deque[set[str]] = deque(maxlen=4)
+
+    def accepted(self, peer: str, port: int) -> None:
+        """The handshake is done; HTTP/2 must follow."""
+        self._accepted[-1][peer] = port
+
+    def called(self, peer: str) -> None:
+        """Nothing is kept before the first period."""
+        if self._called:
+            self._called[-1].add(peer)
+
+    def next_period(self) -> list[tuple[str, int]]:
+        """Peer and port of those who had a whole period, and did not call."""
+        due = self._accepted[0].copy() if len(self._accepted) > 1 else {}
+        self._accepted.append({})
+        self._called.append(set())
+        return [each for each in due.items() if all(each[0] not in c for c in self._called)]
+
+
+FIRST_CALLS: Final = FirstCalls()
+"""One for the process, as standard error is."""
 
 
 @contextmanager
@@ -54,11 +92,14 @@ def handshake_failures_logged() -> Iterator[None]:
     os.dup2(sink, STANDARD_ERROR)
     os.close(sink)
     reader = threading.Thread(target=_read, args=(source,), name="grpc-log", daemon=True)
+    stopped = threading.Event()
     with redirect_stderr(output):
         reader.start()
+        threading.Thread(target=_watch, args=(stopped,), name="grpc-calls", daemon=True).start()
         try:
             yield
         finally:
+            stopped.set()
             os.dup2(output.fileno(), STANDARD_ERROR)
             reader.join(STOP_TIMEOUT_S)
 
@@ -74,6 +115,20 @@ def _read(source: int) -> None:
                 _LOG.warning("tls_handshake_failed", extra={"reason": _reason(failed)})
             elif (left := _ABANDONED.search(line)) and abandoned.allows(left[1], ""):
                 _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(left[1])})
+            elif accepted := _ACCEPTED.search(line):
+                FIRST_CALLS.accepted(accepted[2], int(accepted[1]))
+
+
+def _watch(stopped: threading.Event) -> None:
+    limit = LogLimit(time.monotonic)
+    while not stopped.is_set():
+        for peer, port in FIRST_CALLS.next_period():
+            if limit.allows(host := peer_of(peer)[0], str(port)):
+                hint = "it may speak TLS to a clear-text listener, or Kafka's protocol to gRPC"
+                _LOG.info(
+                    "connection_without_call", extra={"peer": host, "port": port, "hint": hint}
+                )
+        stopped.wait(FIRST_CALL_S)
 
 
 def _reason(failed: re.Match[str]) -> str:

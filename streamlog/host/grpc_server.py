@@ -35,6 +35,7 @@ from replication.ports import (
 )
 from streamlog.host.accepted_sockets import AcceptedSockets
 from streamlog.host.connection_limits import ConnectionLimits
+from streamlog.host.grpc_log import FIRST_CALLS
 from streamlog.host.grpc_options import (
     CALLS_MAX,
     CONNECTIONS_MAX,
@@ -291,7 +292,8 @@ def _call_of(method: str, listener: str, mutual: bool, context: _Context) -> Cal
     # Applications say who they are before the name of their gRPC library.
     client_id = "" if agent.startswith(_LIBRARY) else unquote(agent.partition(f" {_LIBRARY}")[0])
     principal = _certified(context) if mutual else ANONYMOUS
-    return Call(method, principal, listener, context.peer(), client_id, deadline_ms, authorization)
+    FIRST_CALLS.called(peer := context.peer())
+    return Call(method, principal, listener, peer, client_id, deadline_ms, authorization)
 
 
 def _certified(context: _Context) -> Principal:

@@ -31,7 +31,6 @@ from streamlog.cli.node.local_cluster import HOST, LocalCluster, free_ports
 from streamlog.client import Admin, Security
 from streamlog.client.errors import AuthenticationFailed
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
-from streamlog.host.grpc_server import listen
 from streamlog.model import status_details
 from streamlog.model.access import scram
 from streamlog.model.access.entries import User, token_hash
@@ -172,12 +171,17 @@ async def test_bad_handshakes_are_refused_and_logged(node: Node, tmp_path: Path)
     assert await who_once(node.channel(pair=node.admin_pair)) == "AUTHENTICATION_REQUIRED"
 
 
-async def test_tls_at_a_listener_without_it_fails_at_once(node: Node) -> None:
-    listener = await listen(f"{HOST}:0", [], 1)
-    try:
-        assert await who_once(node.channel(listener.address)) == "UNAVAILABLE"
-    finally:
-        await listener.close(0)
+async def test_tls_at_a_listener_without_it_is_refused_and_logged(
+    node: Node, kafka_node: LocalCluster
+) -> None:
+    """At an open node."""
+    assert await who_once(node.channel(kafka_node.bootstrap)) == "UNAVAILABLE"
+    port = port_of(kafka_node.bootstrap)
+    with socket.create_connection((HOST, port), PATIENCE_S, ("127.0.0.7", 0)) as plain:
+        with pytest.raises((ssl.SSLError, ConnectionError)):
+            ssl.create_default_context().wrap_socket(plain, server_hostname=HOST)
+        line = f"connection_without_call.*TLS.*peer=127.0.0.7 port={port}"
+        await until(lambda: re.search(line, kafka_node.log_of(1).read_text()))
 
 
 def connect(address: str) -> socket.socket:

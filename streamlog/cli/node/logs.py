@@ -125,11 +125,11 @@ def _text(value: object) -> str:
 class Logs:
     """Logging that was set up; `close` writes what is waiting."""
 
-    def __init__(self, format_: str, level: str, node_id: int, *, tls: bool = False) -> None:
+    def __init__(self, format_: str, level: str, node_id: int, *, of_grpc: bool = False) -> None:
         """Send every logger's events of at least this level ("debug" to "error") to standard
-        error, as "text" or "json". `tls`: the node has listeners at which handshakes can fail."""
+        error, as "text" or "json". `of_grpc`: also the handshakes that fail at gRPC's listeners."""
         self._of_grpc = ExitStack()
-        if tls:
+        if of_grpc:
             self._of_grpc.enter_context(handshake_failures_logged())
         output = logging.StreamHandler(sys.stderr)
         output.setFormatter(

@@ -109,7 +109,7 @@ def run_server(
     from streamlog.cli.node.logs import Logs
     from streamlog.cli.node.process import NodeEnded, serve
 
-    logs = Logs(log_format, log_level, config.node_id, tls=bool(config.tls_cert_file))
+    logs = Logs(log_format, log_level, config.node_id, of_grpc=True)
     for note in unknown_variables(os.environ):
         _LOG.warning("variable_unknown", extra={"note": note})
 

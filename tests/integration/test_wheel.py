@@ -33,6 +33,7 @@ PACKAGES = ("streamlog", "replication", "consumer_groups")
 TAKEN = ("replication/__init__.py", "consumer_groups/__init__.py", "queue.py")
 """Modules of a user, with names that are a part's of streamlog or the standard library's."""
 SERVER_MODULES = {
+    "cramjam": "cramjam",
     "cryptography": "cryptography",
     "grpcio-health-checking": "grpc_health",
     "grpcio-reflection": "grpc_reflection",

@@ -9,10 +9,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import csv
+import os
 import re
+import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import ClassVar
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
@@ -21,14 +24,31 @@ from confluent_kafka.cimpl import NewTopic
 from benchmarks.clients.process import Figures
 from benchmarks.events import values_of
 from benchmarks.groups.kafka import BROKER_SETTINGS
-from benchmarks.peers.peer import CACHE, Peer, require
+from benchmarks.peers.peer import Peer, require
 from benchmarks.processes import output_of
 from benchmarks.system import REPLICAS
 
 CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
 HEAP_MB = 768
-LIBS = CACHE / "kafka-libs"
+LIBS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "streamlog/kafka-4.1.1"
+"""For all checkouts."""
 JAVA = ("java", "-cp", f"{LIBS}/*")
+QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m")
+"""Flags for a JVM whose speed is not measured."""
+
+
+async def install() -> None:
+    """Bring all jars into `LIBS`, or none. Raises RuntimeError."""
+    require("java", "Java 17 or newer")
+    if not LIBS.exists():
+        require("mvn", "Maven")
+        LIBS.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=LIBS.parent) as scratch:
+            pom, jars = Path(__file__).with_name("kafka-pom.xml"), LIBS.parent / scratch / "jars"
+            goal = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
+            await output_of("Maven", ["mvn", "-q", "-B", "-f", str(pom), *goal])
+            if not LIBS.exists():  # another checkout may have been faster
+                jars.rename(LIBS)
 
 
 class Kafka(Peer):
@@ -36,14 +56,11 @@ class Kafka(Peer):
 
     name = "Kafka"
     clients = "kafka"
+    settings: Mapping[str, object] = BROKER_SETTINGS
+    flags: ClassVar[Sequence[str]] = (f"-Xms{HEAP_MB}m", f"-Xmx{HEAP_MB}m", "-XX:+UseG1GC")
 
     async def _install(self) -> None:
-        require("java", "Java 17 or newer")
-        if not any(LIBS.glob("kafka_*.jar")):
-            require("mvn", "Maven")
-            pom = Path(__file__).with_name("kafka-pom.xml")
-            goal = ["dependency:copy-dependencies", f"-DoutputDirectory={LIBS}"]
-            await output_of("Maven", ["mvn", "-q", "-B", "-f", str(pom), *goal])
+        await install()
 
     async def _configure(self, number: int) -> Sequence[str]:
         address, controllers = self._addresses[number], self._internal_addresses
@@ -58,13 +75,13 @@ class Kafka(Peer):
             "log.dirs": self.directory / f"data{number}",
             "min.insync.replicas": 2,
             "auto.create.topics.enable": "false",
-            **BROKER_SETTINGS,
+            **self.settings,
         }
         path = self.directory / f"{number}.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-        await _tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path))
-        heap = [f"-Xms{HEAP_MB}m", f"-Xmx{HEAP_MB}m", "-XX:+UseG1GC"]
-        return [*JAVA, *heap, "kafka.Kafka", str(path)]
+        storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path)]
+        await output_of("StorageTool", [*JAVA, *QUICK_START, *storage])
+        return [*JAVA, *self.flags, "kafka.Kafka", str(path)]
 
     async def _is_ready(self) -> bool:
         try:

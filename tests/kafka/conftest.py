@@ -1,0 +1,87 @@
+"""Kafka's jars, its tools, one real Kafka and three real nodes, all on loopback.
+
+`make test-kafka` runs this folder. Servers are shared: each test has topics and groups of its own.
+"""
+
+import asyncio
+import subprocess
+
+import pytest
+
+from benchmarks.peers import kafka
+from streamlog.cli.node import local_cluster
+from streamlog.cli.node.local_cluster import LocalCluster
+
+PATIENCE_S = 300
+
+
+class SingleKafka(kafka.Kafka):
+    flags = kafka.QUICK_START
+
+    def __init__(self, directory):
+        super().__init__(directory, nodes=1)
+        self.settings = {
+            "min.insync.replicas": 1,
+            "offsets.topic.num.partitions": 1,
+            "offsets.topic.replication.factor": 1,
+            "transaction.state.log.num.partitions": 1,
+            "transaction.state.log.replication.factor": 1,
+            "transaction.state.log.min.isr": 1,
+            "group.initial.rebalance.delay.ms": 0,
+            "log.cleaner.dedupe.buffer.size": 4 << 20,
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:ANONYMOUS",
+        }
+
+
+@pytest.fixture(scope="session", autouse=True)
+def nodes_take_their_time():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(local_cluster, "START_TIMEOUT_S", PATIENCE_S)
+        yield
+
+
+@pytest.fixture(scope="session")
+def java():
+    """The command, with Kafka's jars; a class or a source file follows."""
+    asyncio.run(kafka.install())
+    return [*kafka.JAVA, *kafka.QUICK_START, "-Duser.language=en"]
+
+
+@pytest.fixture(scope="session")
+def kafka_tool(java):
+    """Runs a class of `org.apache.kafka.tools`, or one of `kafka` by its whole name; gives what it
+    printed, errors last."""
+
+    def run(name, *arguments, stdin="", code=0):
+        main = name if name.startswith("kafka.") else f"org.apache.kafka.tools.{name}"
+        command = [*java, main, *map(str, arguments)]
+        done = subprocess.run(
+            command, input=stdin, capture_output=True, text=True, timeout=PATIENCE_S, check=False
+        )
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    return run
+
+
+@pytest.fixture(scope="session")
+def real_kafka(tmp_path_factory):
+    """The address of one broker."""
+    broker = SingleKafka(tmp_path_factory.mktemp("kafka"))
+    try:
+        asyncio.run(broker.start())
+        yield broker.bootstrap
+    finally:
+        broker.stop()
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    """Three open nodes."""
+    cluster = LocalCluster(tmp_path_factory.mktemp("nodes"), nodes=3, kafka=True)
+    try:
+        asyncio.run(cluster.start())
+        yield cluster
+    finally:
+        cluster.kill_all()

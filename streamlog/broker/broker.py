@@ -87,6 +87,7 @@ class Broker:
         self._recovery = recovery
         self._operations = operations
         self._groups = groups
+        self.group_coordinators = groups.routing
         self.group_watch = group_watch
         """To be looked at."""
         self._settings = settings

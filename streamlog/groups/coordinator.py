@@ -138,6 +138,13 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             )
         )
 
+    async def commit_as(
+        self, name: GroupName, member_id: MemberId, epoch: Epoch, offsets: Sequence[OffsetToCommit]
+    ) -> None:
+        """A member commits that has no stream."""
+        now_ms = self._clock.wall_ms()
+        await self._execute(CommitOffsets(name, member_id, epoch, tuple(offsets), now_ms))
+
     async def leave(self, session: MemberSession) -> None:
         """The member goes for good; committed when it returns."""
         lead = self._of(session)

@@ -52,14 +52,14 @@ class GroupService(ByListener):
         counters: BrokerCounters,
     ) -> None:
         self._node_id, self._groups, self._host, self._view = node_id, groups, host, view
-        self._routing = CoordinatorRouting(
+        self.routing = CoordinatorRouting(
             groups, partitions, "group", lambda name: check_group_name(GroupName(name))
         )
-        self._membership = MembershipService(self._routing, counters)
+        self._membership = MembershipService(self.routing, counters)
 
     @property
     def _coordinators(self) -> CoordinatorRouting[GroupCoordinator]:
-        return self._routing.at(self.listener)
+        return self.routing.at(self.listener)
 
     @property
     def membership(self) -> StreamHandler:

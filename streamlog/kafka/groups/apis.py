@@ -1,8 +1,31 @@
-"""The APIs of this folder."""
+"""The APIs of groups."""
 
-from streamlog.kafka.api import AnyApi, Parts
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from streamlog.kafka.api import AnyApi, Api, Parts
+from streamlog.kafka.codec import Message
+from streamlog.kafka.errors import code_of
+from streamlog.kafka.groups import offset_fetch, offsets
+from streamlog.kafka.groups.find_coordinator import find_coordinator
+from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
+from streamlog.kafka.messages.offset_commit import OffsetCommitRequest
+from streamlog.kafka.messages.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse
+from streamlog.kafka.messages.offset_fetch import OffsetFetchRequest
+from streamlog.model.errors import StreamlogError
 
 
 def apis(parts: Parts) -> list[AnyApi]:
     """Of one node."""
-    return []
+    return [
+        Api(FindCoordinatorRequest, find_coordinator),
+        Api(OffsetCommitRequest, partial(offsets.commit, parts), offsets.commit_refused),
+        Api(OffsetFetchRequest, partial(offset_fetch.fetch, parts)),
+        Api(OffsetDeleteRequest, partial(offsets.delete, parts), _code_in(OffsetDeleteResponse)),
+    ]
+
+
+def _code_in(response: Callable[..., Message]) -> Callable[[object, StreamlogError], Message]:
+    return lambda _, error: response(error_code=code_of(error, coordinator=True))

@@ -9,9 +9,10 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class ListGroupsRequest(Message):
     KEY = 16
-    VERSIONS = range(5)
-    FLEXIBLE = range(3, 5)
+    VERSIONS = range(6)
+    FLEXIBLE = range(3, 6)
     states_filter: Sequence[str] = wire(["string"], (), since=4)
+    types_filter: Sequence[str] = wire(["string"], (), since=5)
 
 
 @dataclass(slots=True)
@@ -19,13 +20,14 @@ class ListedGroup:
     group_id: str = wire("string", "")
     protocol_type: str = wire("string", "")
     group_state: str = wire("string", "", since=4)
+    group_type: str = wire("string", "", since=5)
 
 
 @dataclass(slots=True)
 class ListGroupsResponse(Message):
     KEY = 16
-    VERSIONS = range(5)
-    FLEXIBLE = range(3, 5)
+    VERSIONS = range(6)
+    FLEXIBLE = range(3, 6)
     throttle_time_ms: int = wire("int32", 0, since=1)
     error_code: int = wire("int16", 0)
     groups: Sequence[ListedGroup] = wire([ListedGroup], ())

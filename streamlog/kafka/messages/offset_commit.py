@@ -23,8 +23,8 @@ class OffsetCommitRequestTopic:
 @dataclass(slots=True)
 class OffsetCommitRequest(Message):
     KEY = 8
-    VERSIONS = range(2, 9)
-    FLEXIBLE = range(8, 9)
+    VERSIONS = range(2, 10)
+    FLEXIBLE = range(8, 10)
     group_id: str = wire("string", "")
     generation_id_or_member_epoch: int = wire("int32", -1)
     member_id: str = wire("string", "")
@@ -48,7 +48,7 @@ class OffsetCommitResponseTopic:
 @dataclass(slots=True)
 class OffsetCommitResponse(Message):
     KEY = 8
-    VERSIONS = range(2, 9)
-    FLEXIBLE = range(8, 9)
+    VERSIONS = range(2, 10)
+    FLEXIBLE = range(8, 10)
     throttle_time_ms: int = wire("int32", 0, since=3)
     topics: Sequence[OffsetCommitResponseTopic] = wire([OffsetCommitResponseTopic], ())

@@ -21,6 +21,8 @@ class OffsetFetchRequestTopics:
 @dataclass(slots=True)
 class OffsetFetchRequestGroup:
     group_id: str = wire("string", "")
+    member_id: str | None = wire("string", None, since=9, null_since=9)
+    member_epoch: int = wire("int32", -1, since=9)
     topics: Sequence[OffsetFetchRequestTopics] | None = wire(
         [OffsetFetchRequestTopics], (), null_since=8
     )
@@ -29,8 +31,8 @@ class OffsetFetchRequestGroup:
 @dataclass(slots=True)
 class OffsetFetchRequest(Message):
     KEY = 9
-    VERSIONS = range(1, 9)
-    FLEXIBLE = range(6, 9)
+    VERSIONS = range(1, 10)
+    FLEXIBLE = range(6, 10)
     group_id: str = wire("string", "", before=8)
     topics: Sequence[OffsetFetchRequestTopic] | None = wire(
         [OffsetFetchRequestTopic], (), before=8, null_since=2
@@ -79,8 +81,8 @@ class OffsetFetchResponseGroup:
 @dataclass(slots=True)
 class OffsetFetchResponse(Message):
     KEY = 9
-    VERSIONS = range(1, 9)
-    FLEXIBLE = range(6, 9)
+    VERSIONS = range(1, 10)
+    FLEXIBLE = range(6, 10)
     throttle_time_ms: int = wire("int32", 0, since=3)
     topics: Sequence[OffsetFetchResponseTopic] = wire([OffsetFetchResponseTopic], (), before=8)
     error_code: int = wire("int16", 0, since=2, before=8)

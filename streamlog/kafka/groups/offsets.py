@@ -1,0 +1,133 @@
+"""OffsetCommit and OffsetDelete. A partition that is refused does not hold up the others."""
+
+from __future__ import annotations
+
+from consumer_groups.commands import OffsetToCommit
+from consumer_groups.limits import METADATA_BYTES_MAX
+from consumer_groups.types import (
+    CommittedOffset,
+    Epoch,
+    GroupName,
+    MemberId,
+    PartitionNumber,
+    TopicId,
+    TopicPartition,
+)
+from replication.ports import Call
+from streamlog.broker.groups.group_codec import to_partitions
+from streamlog.kafka.api import Parts, Request
+from streamlog.kafka.errors import ErrorCode, code_of
+from streamlog.kafka.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+)
+from streamlog.kafka.messages.offset_delete import (
+    OffsetDeleteRequest,
+    OffsetDeleteResponse,
+    OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+)
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import is_internal
+from streamlog.v1 import group_service_pb2 as pb
+
+
+def find_partitions(
+    parts: Parts, call: Call, name: str, numbers: list[int]
+) -> dict[int, TopicPartition | ErrorCode]:
+    """By number, each once: the partition, or why the caller can not have it."""
+    try:
+        call.permit.require(name)
+    except StreamlogError as error:
+        return dict.fromkeys(numbers, code_of(error))
+    topic = None if is_internal(name) else parts.cluster.view.topic(name)
+    return {
+        number: TopicPartition(TopicId(topic.topic_id), PartitionNumber(number))
+        if topic is not None and 0 <= number < len(topic.partitions)
+        else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        for number in numbers
+    }
+
+
+async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
+    """Of a partition that is named twice, the last offset counts."""
+    offsets: dict[TopicPartition, OffsetToCommit] = {}
+    refused: dict[tuple[str, int], ErrorCode] = {}
+    for topic in request.body.topics:
+        named = {each.partition_index: each for each in topic.partitions}
+        for number, found in find_partitions(parts, request.call, topic.name, [*named]).items():
+            offset = CommittedOffset(named[number].committed_offset)
+            metadata = named[number].committed_metadata or ""
+            if isinstance(found, ErrorCode):
+                refused[topic.name, number] = found
+            elif len(metadata.encode()) > METADATA_BYTES_MAX:
+                refused[topic.name, number] = ErrorCode.OFFSET_METADATA_TOO_LARGE
+            elif offset < 0:
+                refused[topic.name, number] = ErrorCode.OFFSET_OUT_OF_RANGE
+            else:
+                offsets[found] = OffsetToCommit(found, offset, metadata=metadata)
+    code = await _commit(parts, request.body, (*offsets.values(),)) if offsets else ErrorCode.NONE
+    return _answer(request.body, code, refused)
+
+
+async def _commit(
+    parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...]
+) -> ErrorCode:
+    name, member_id = GroupName(body.group_id), MemberId(body.member_id)
+    epoch, call = Epoch(body.generation_id_or_member_epoch), parts.broker.group_coordinators.call
+    try:
+        if epoch < 0:
+            await call(name, lambda at: at.store(name, offsets))
+        else:
+            await call(name, lambda at: at.commit_as(name, member_id, epoch, offsets))
+    except StreamlogError as error:
+        parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
+        # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
+        if error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        return code_of(error, coordinator=True)
+    return ErrorCode.NONE
+
+
+def commit_refused(
+    request: Request[OffsetCommitRequest], error: StreamlogError
+) -> OffsetCommitResponse:
+    """Only partitions have error codes."""
+    return _answer(request.body, code_of(error, coordinator=True), {})
+
+
+def _answer(
+    body: OffsetCommitRequest, code: ErrorCode, refused: dict[tuple[str, int], ErrorCode]
+) -> OffsetCommitResponse:
+    topics = []
+    for topic in body.topics:
+        partitions = [
+            OffsetCommitResponsePartition(number, refused.get((topic.name, number), code))
+            for number in (each.partition_index for each in topic.partitions)
+        ]
+        topics.append(OffsetCommitResponseTopic(topic.name, partitions))
+    return OffsetCommitResponse(topics=topics)
+
+
+async def delete(parts: Parts, request: Request[OffsetDeleteRequest]) -> OffsetDeleteResponse:
+    """Topic by topic, since members may subscribe to some."""
+    topics = []
+    for topic in request.body.topics:
+        numbers = [each.partition_index for each in topic.partitions]
+        found, code = find_partitions(parts, request.call, topic.name, numbers), ErrorCode.NONE
+        if known := to_partitions(p for p in found.values() if isinstance(p, TopicPartition)):
+            asked = pb.DeleteOffsetsRequest(group=request.body.group_id, partitions=known)
+            try:
+                await request.native("DeleteOffsets", asked, pb.DeleteOffsetsResponse)
+            except StreamlogError as error:
+                if error.reason is not Reason.GROUP_SUBSCRIBED:
+                    raise
+                code = code_of(error)
+        partitions = [
+            OffsetDeleteResponsePartition(number, each if isinstance(each, ErrorCode) else code)
+            for number, each in found.items()
+        ]
+        topics.append(OffsetDeleteResponseTopic(topic.name, partitions))
+    return OffsetDeleteResponse(topics=topics)

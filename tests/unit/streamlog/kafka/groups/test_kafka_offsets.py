@@ -1,0 +1,86 @@
+"""FindCoordinator and committed offsets at whole nodes in virtual time."""
+
+import pytest
+
+from streamlog.cluster.view import ClusterView
+from streamlog.kafka.errors import ErrorCode as Code
+from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
+from tests.fakes.kafka_group_world import commit, committed, delete_offsets, kafka_group_world
+from tests.fakes.kafka_world import PORT
+
+T, U = ("t", 0, 5, "ü"), ("u", 0, 6, "")
+
+
+@pytest.fixture
+def world():
+    with kafka_group_world() as made:
+        yield made
+
+
+def test_any_node_names_the_coordinator_and_only_that_answers():
+    with kafka_group_world(3) as world:
+        other = world.kafka(world.coordinator % 3 + 1, world.admin)
+        found = other.ask(FindCoordinatorRequest("g"), 0)
+        assert (found.error_code, found.node_id, found.port) == (0, world.coordinator, PORT)
+        good, bad = other.ask(FindCoordinatorRequest(coordinator_keys=["g", ""])).coordinators
+        assert (good.node_id, bad.error_code) == (world.coordinator, Code.INVALID_GROUP_ID)
+        assert "not supported yet" in other.ask(FindCoordinatorRequest("g", 1), 3).error_message
+        assert other.ask(FindCoordinatorRequest("g", 2), 3).error_code == Code.INVALID_REQUEST
+        assert commit(other, T) == committed(other, "t", version=1) == [Code.NOT_COORDINATOR]
+        assert committed(other) == delete_offsets(other, "t") == Code.NOT_COORDINATOR
+
+
+def test_offsets_are_those_of_the_native_api_in_every_version(world):
+    client = world.connect()
+    assert committed(client, "t", "none") == [("t", 0, -1, ""), ("none", 0, -1, "")]
+    for version in range(1, 10):
+        assert commit(client, T, ("t", 0, version, "ü"), version=max(version, 2)) == [0, 0]
+        assert committed(client, "t", "t", version=version) == [("t", 0, version, "ü")]
+    assert [(e.offset, e.metadata) for e in world.native("FetchOffsets").offsets] == [(9, "ü")]
+    world.native("CommitOffsets", offsets=[{"topic_id": world.ids["u"], "offset": 6}])
+    assert delete_offsets(client, "t", "none") == [0, Code.UNKNOWN_TOPIC_OR_PARTITION]
+    assert committed(client) == committed(client, version=2) == [U]
+
+
+def test_a_bad_partition_is_refused_alone(world):
+    bad = {
+        ("none", 0, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
+        ("__consumer_offsets", 0, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
+        ("t", 2, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
+        ("t", -1, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
+        ("u", 0, -1, ""): Code.OFFSET_OUT_OF_RANGE,
+        ("u", 1, 1, "ü" * 2_049): Code.OFFSET_METADATA_TOO_LARGE,
+    }
+    assert commit(world.connect(), *bad, T) == [*bad.values(), 0]
+    assert committed(world.connect()) == [T]
+
+
+def test_members_that_the_coordinator_assigns_to_are_fenced_by_epoch(world):
+    client, join = world.connect(), {"group": "g", "member_id": "m", "topics": ["t"]}
+    epoch = world.open("Membership", world.admin).ask(join=join).assignment.member_epoch
+    assert commit(client, T) == commit(client, T, by=(epoch, "x")) == [Code.UNKNOWN_MEMBER_ID]
+    assert commit(client, T, by=(epoch - 1, "m")) == [Code.UNKNOWN_MEMBER_ID]
+    assert commit(client, T, by=(epoch, "m")) == [0]
+    assert delete_offsets(client, "t", "u") == [Code.GROUP_SUBSCRIBED_TO_TOPIC, 0]
+
+
+def test_a_coordinator_whose_metadata_lags_tells_no_offsets(world, monkeypatch):
+    client = world.connect()
+    commit(client, T)
+    monkeypatch.setattr(ClusterView, "metadata_offset", 1)
+    assert committed(client, "t") == Code.COORDINATOR_LOAD_IN_PROGRESS
+
+
+def test_offsets_need_rights_on_group_and_topic(world):
+    commit(world.connect(), U)
+    client, denied = world.connect(world.user("a", "READ topic t")), Code.GROUP_AUTHORIZATION_FAILED
+    assert client.ask(FindCoordinatorRequest("g"), 3).error_code == denied
+    assert commit(client, T) == [denied]
+    assert committed(client, "t") == committed(client) == delete_offsets(client, "t") == denied
+    client = world.connect(world.user("b", "READ topic t", "READ group g", "DELETE group g"))
+    denied = Code.TOPIC_AUTHORIZATION_FAILED
+    assert client.ask(FindCoordinatorRequest("g"), 3).error_code == 0
+    assert commit(client, T, U) == [0, denied]
+    assert committed(client, "t", "u", "none") == [T, denied, denied]
+    assert committed(client) == [T]
+    assert delete_offsets(client, "t", "u") == [0, denied]

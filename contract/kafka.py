@@ -24,7 +24,7 @@ TARGET: Final = ROOT / "streamlog/kafka/messages"
 
 VERSIONS: Final = {
     "Produce": "3-9",
-    "Fetch": "4-12",
+    "Fetch": "4-17",
     "ListOffsets": "1-7",
     "Metadata": "0-12",
     "OffsetCommit": "2-9",

@@ -10,6 +10,7 @@ from streamlog.kafka.codec import decode
 from streamlog.kafka.connection import SERVICE
 from streamlog.kafka.frames import request_frame
 from streamlog.kafka.messages.api_versions import ApiVersionsResponse
+from streamlog.kafka.messages.fetch import FetchRequest
 from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
 from streamlog.kafka.messages.sasl_handshake import SaslHandshakeRequest
 from streamlog.kafka.service import METHOD
@@ -53,7 +54,9 @@ class KafkaConnection:
             self._world.complete(self._stream.send(frame))
 
     def send(self, body, version=None):
-        """By default in the newest version."""
+        """By default in the newest version; a Fetch that names its topics in the last that can."""
+        if version is None and isinstance(body, FetchRequest) and any(t.topic for t in body.topics):
+            version = 12
         version = body.VERSIONS[-1] if version is None else version
         self._sent.append((body, version))
         self.send_frame(request_frame(body, version, len(self._sent) - 1, b"test"))

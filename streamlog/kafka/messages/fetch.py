@@ -18,22 +18,24 @@ class FetchPartition:
 
 @dataclass(slots=True)
 class FetchTopic:
-    topic: str = wire("string", "")
+    topic: str = wire("string", "", before=13)
+    topic_id: bytes = wire("uuid", bytes(16), since=13)
     partitions: Sequence[FetchPartition] = wire([FetchPartition], ())
 
 
 @dataclass(slots=True)
 class ForgottenTopic:
-    topic: str = wire("string", "")
+    topic: str = wire("string", "", before=13)
+    topic_id: bytes = wire("uuid", bytes(16), since=13)
     partitions: Sequence[int] = wire(["int32"], ())
 
 
 @dataclass(slots=True)
 class FetchRequest(Message):
     KEY = 1
-    VERSIONS = range(4, 13)
-    FLEXIBLE = range(12, 13)
-    replica_id: int = wire("int32", -1)
+    VERSIONS = range(4, 18)
+    FLEXIBLE = range(12, 18)
+    replica_id: int = wire("int32", -1, before=15)
     max_wait_ms: int = wire("int32", 0)
     min_bytes: int = wire("int32", 0)
     max_bytes: int = wire("int32", 0x7FFFFFFF)
@@ -67,15 +69,16 @@ class PartitionData:
 
 @dataclass(slots=True)
 class FetchableTopicResponse:
-    topic: str = wire("string", "")
+    topic: str = wire("string", "", before=13)
+    topic_id: bytes = wire("uuid", bytes(16), since=13)
     partitions: Sequence[PartitionData] = wire([PartitionData], ())
 
 
 @dataclass(slots=True)
 class FetchResponse(Message):
     KEY = 1
-    VERSIONS = range(4, 13)
-    FLEXIBLE = range(12, 13)
+    VERSIONS = range(4, 18)
+    FLEXIBLE = range(12, 18)
     throttle_time_ms: int = wire("int32", 0)
     error_code: int = wire("int16", 0, since=7)
     session_id: int = wire("int32", 0, since=7)

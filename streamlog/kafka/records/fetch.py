@@ -27,13 +27,16 @@ from streamlog.kafka.messages.fetch import (
     FetchPartition,
     FetchRequest,
     FetchResponse,
+    FetchTopic,
     PartitionData,
 )
 from streamlog.kafka.records.batches import HEADER_BYTES, kafka_header
 from streamlog.kafka.records.leaders import code_for_reader, find_leader
+from streamlog.kafka.topic_ids import topic_of
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 
+TOPIC_IDS_SINCE: Final = 13
 PARTITIONS_PER_TURN: Final = 256
 TURN_BYTES: Final = 64 * 1024
 """After so many of either the loop does other work first."""
@@ -43,8 +46,9 @@ TURN_BYTES: Final = 64 * 1024
 class _Cursor:
     """One partition of a request."""
 
-    topic: str
+    topic: FetchTopic
     wanted: FetchPartition
+    name: str = ""
     partition: Partition | None = None
     error: Exception | None = None
     data_start: int = -1
@@ -70,8 +74,9 @@ async def fetch(parts: Parts, request: Request[FetchRequest]) -> FetchResponse:
 class _Poll:
     def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
         self._parts, self._call, body = parts, request.call, request.body
+        self._by_id = request.version >= TOPIC_IDS_SINCE
         self._topics = [
-            (topic.topic, [_Cursor(topic.topic, wanted) for wanted in topic.partitions])
+            (topic, [_Cursor(topic, wanted) for wanted in topic.partitions])
             for topic in body.topics
         ]
         self._due = {cursor: None for _, cursors in self._topics for cursor in cursors}
@@ -114,11 +119,21 @@ class _Poll:
         self._due[self._watched[partition]] = None
         self._changed.set()
 
+    def _name_of(self, topic: FetchTopic) -> str:
+        if not self._by_id:
+            return topic.topic
+        if (found := topic_of(self._parts.cluster.view, topic.topic_id)) is None:
+            raise StreamlogError(
+                Reason.UNKNOWN_TOPIC, f"no topic has the id {topic.topic_id.hex()}"
+            )
+        return found.name
+
     async def _advance(self, cursor: _Cursor) -> None:
         """Read what there is, as far as it fits."""
         wanted = cursor.wanted
         if (partition := cursor.partition) is None:
-            partition = find_leader(self._parts, self._call, cursor.topic, wanted.partition)
+            cursor.name = self._name_of(cursor.topic)
+            partition = find_leader(self._parts, self._call, cursor.name, wanted.partition)
             cursor.partition, cursor.offset = partition, wanted.fetch_offset
             self._watched[partition] = cursor
             partition.watch(self._wake)
@@ -173,8 +188,10 @@ class _Poll:
     def response(self) -> FetchResponse:
         return FetchResponse(
             responses=[
-                FetchableTopicResponse(name, [self._answer(cursor) for cursor in cursors])
-                for name, cursors in self._topics
+                FetchableTopicResponse(
+                    topic.topic, topic.topic_id, list(map(self._answer, cursors))
+                )
+                for topic, cursors in self._topics
             ]
         )
 
@@ -182,7 +199,7 @@ class _Poll:
         answer = PartitionData(cursor.wanted.partition, high_watermark=-1, records=b"")
         try:
             if cursor.partition is not None:
-                self._call.permit.require(cursor.topic)
+                self._call.permit.require(cursor.name)
             if cursor.error is not None and not cursor.chunks:  # Else the next request meets it.
                 raise cursor.error
             assert cursor.partition is not None
@@ -190,7 +207,9 @@ class _Poll:
             stands_at = min(cursor.wanted.fetch_offset, cursor.partition.readable_end)
             answer.high_watermark = max(cursor.partition.data_end, stands_at)
         except (StreamlogError, ReplicationError) as error:
-            answer.error_code = code_for_reader(self._parts, "Kafka/Fetch", error)
+            answer.error_code = code_for_reader(
+                self._parts, "Kafka/Fetch", error, by_id=self._by_id
+            )
             return answer
         answer.last_stable_offset, answer.log_start_offset = (
             answer.high_watermark,

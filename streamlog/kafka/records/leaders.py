@@ -31,10 +31,14 @@ def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
     return parts.broker.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
 
 
-def code_for_reader(parts: Parts, method: str, failure: Exception) -> ErrorCode:
+def code_for_reader(
+    parts: Parts, method: str, failure: Exception, *, by_id: bool = False
+) -> ErrorCode:
     """Counts the refusal. Consumers retry after few codes, and fail at others that mean the same."""
     error = to_streamlog_error(failure)
     parts.counters.refuse(method, error.reason.name)
+    if by_id and error.reason is Reason.UNKNOWN_TOPIC:
+        return ErrorCode.UNKNOWN_TOPIC_ID
     code = code_of(error)
     if error.reason.info.retriable and code not in _TOLD_TO_READERS:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER

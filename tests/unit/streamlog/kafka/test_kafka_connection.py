@@ -69,7 +69,7 @@ def begun(monkeypatch):
         callers.append(request.call.principal.name)
         await asyncio.sleep(request.body.max_wait_ms / 1_000)
         data = PartitionData(records=bytes(request.body.min_bytes))
-        return FetchResponse(responses=[FetchableTopicResponse("t", [data])])
+        return FetchResponse(responses=[FetchableTopicResponse("t", partitions=[data])])
 
     apis = [Api(ProduceRequest, produced), Api(FetchRequest, fetched)]
     monkeypatch.setattr(service, "record_apis", lambda _: apis)

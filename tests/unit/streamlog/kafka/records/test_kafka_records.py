@@ -15,6 +15,7 @@ from streamlog.kafka.messages.list_offsets import (
 )
 from streamlog.kafka.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from streamlog.kafka.records.offsets import EARLIEST, LATEST, MAX_TIMESTAMP
+from streamlog.kafka.topic_ids import NO_UUID, uuid_of
 from streamlog.model.access.entries import Quota
 from streamlog.model.cluster_version import KAFKA
 from streamlog.v1.log_service_pb2 import OFFSET_SPEC_RECORD
@@ -30,12 +31,12 @@ def producing(records, topic="t", partition=0, **fields):
     return ProduceRequest(topic_data=data, **{"acks": -1, "timeout_ms": 60_000, **fields})
 
 
-def fetching(*offsets, topic="t", each=MIB, **fields):
+def fetching(*offsets, topic="t", uuid=NO_UUID, each=MIB, **fields):
     wanted = [
         FetchPartition(number, fetch_offset=offset, partition_max_bytes=each)
         for number, offset in enumerate(offsets)
     ]
-    return FetchRequest(topics=[FetchTopic(topic, wanted)], **{"min_bytes": 1, **fields})
+    return FetchRequest(topics=[FetchTopic(topic, uuid, wanted)], **{"min_bytes": 1, **fields})
 
 
 def produced(response):
@@ -56,6 +57,7 @@ class World(ClosedKafkaWorld):
     def __init__(self, nodes):
         super().__init__(nodes=nodes)
         self.topic_id = self.create("t", **{"retention.ms": "-1"})
+        self.uuid = uuid_of(self.parts(1).cluster.view, self.topic_id)
         self.connect()
 
     def create(self, name, **config):
@@ -118,13 +120,25 @@ def world(request):
 of_three = pytest.mark.parametrize("world", [3], indirect=True)
 
 
+def test_the_id_of_a_deleted_topic_does_not_read_its_successor(world):
+    request = fetching(0, topic="", uuid=world.uuid, max_wait_ms=60_000)
+    world.client.send(request)
+    world.run(1)
+    world.call("DeleteTopic", world.admin, name="t")
+    world.create("t")
+    for answer in (world.client.answer(), world.client.ask(request)):
+        assert answer.responses[0].topic_id == world.uuid
+        assert fetched(answer).error_code == ErrorCode.UNKNOWN_TOPIC_ID
+
+
 def test_every_version_carries_records_and_they_are_counted(world):
     sent = {}
     for version in ProduceRequest.VERSIONS:
         answer = produced(world.client.ask(producing(batch(KINDS)), version))
         sent |= dict(enumerate(KINDS, answer.base_offset))
     for version in FetchRequest.VERSIONS:
-        assert read_batches(fetched(world.client.ask(fetching(0), version)).records) == sent
+        answer = world.client.ask(fetching(0, uuid=world.uuid), version)
+        assert read_batches(fetched(answer).records) == sent
     counted = world.parts(1).broker._fetch.counters.topic(world.topic_id)
     assert counted.produced_records == len(sent) == 4 * len(ProduceRequest.VERSIONS)
     assert counted.fetched_records == len(sent) * len(FetchRequest.VERSIONS)

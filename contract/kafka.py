@@ -52,8 +52,10 @@ VERSIONS: Final = {
     "CreatePartitions": "0-3",
     "DeleteGroups": "0-2",
     "IncrementalAlterConfigs": "0-1",
+    "AlterPartitionReassignments": "0",
     "ListPartitionReassignments": "0",
     "OffsetDelete": "0",
+    "DescribeClientQuotas": "0-1",
     "DescribeUserScramCredentials": "0",
     "AlterUserScramCredentials": "0",
     "DescribeCluster": "0-1",
@@ -64,6 +66,7 @@ VERSIONS: Final = {
 
 _TYPES: Final = {
     **dict.fromkeys(("int8", "int16", "int32", "int64"), ("int", "0")),
+    "float64": ("float", "0.0"),
     "bool": ("bool", "False"),
     "string": ("str", '""'),
     "bytes": ("bytes", 'b""'),

@@ -67,6 +67,7 @@ class AccessService:
         except ValueError as error:
             raise StreamlogError(Reason.INVALID_REQUEST, str(error)) from None
         command = AlterAccess(put, remove, request.replace_users, request.validate_only)
+        command = replace(command, merge_credentials=request.merge_credentials)
         if isinstance(call.permit, UserPermit) and not request.force:
             identity = call.permit.identity
             command = replace(command, caller=identity.user, caller_roles=identity.given_roles)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from replication.ports import Call
 from streamlog.broker.metadata import MetadataService
+from streamlog.broker.operations import assignments_of
 from streamlog.broker.page_tokens import decode_token, encode_token, page_size
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.internal_topics import check_not_internal
@@ -28,6 +29,7 @@ class AdminService:
             partition_count=request.partition_count,
             replication_factor=request.replication_factor,
             overrides=dict(request.config),
+            assigned=assignments_of(request.assignments),
             validate_only=request.validate_only,
         )
         return pb.CreateTopicResponse(topic=self._metadata.topic_metadata(topic))
@@ -49,6 +51,7 @@ class AdminService:
         topic = await self._cluster.add_partitions(
             request.name,
             partition_count=request.partition_count,
+            assigned=assignments_of(request.assignments),
             validate_only=request.validate_only,
         )
         return pb.AddPartitionsResponse(topic=self._metadata.topic_metadata(topic))
@@ -56,7 +59,7 @@ class AdminService:
     async def delete_topic(self, request: pb.DeleteTopicRequest) -> pb.DeleteTopicResponse:
         """Delete; committed when it returns, files follow."""
         check_not_internal(request.name)
-        await self._cluster.delete_topic(request.name)
+        await self._cluster.delete_topic(request.name, topic_id=request.topic_id)
         return pb.DeleteTopicResponse()
 
     async def list_topics(self, call: Call, request: pb.ListTopicsRequest) -> pb.ListTopicsResponse:

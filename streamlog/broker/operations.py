@@ -75,12 +75,7 @@ class OperationsService:
     async def move_partitions(self, request: pb.MovePartitionsRequest) -> pb.MovePartitionsResponse:
         """Let partitions live elsewhere; committed when it returns."""
         await self._cluster.operations.move_partitions(
-            [
-                Assignment(
-                    each.topic, each.partition, tuple(NodeId(node_id) for node_id in each.node_ids)
-                )
-                for each in request.assignments
-            ],
+            assignments_of(request.assignments),
             force=request.force,
             validate_only=request.validate_only,
         )
@@ -138,6 +133,14 @@ class OperationsService:
         if planned and not request.validate_only:
             await self._cluster.operations.move_partitions(planned)
         return pb.RebalanceResponse(assignments=_to_proto(planned))
+
+
+def assignments_of(messages: Sequence[pb.PartitionAssignment]) -> list[Assignment]:
+    """As commands have them."""
+    return [
+        Assignment(each.topic, each.partition, tuple(map(NodeId, each.node_ids)))
+        for each in messages
+    ]
 
 
 def _to_proto(assignments: Sequence[Assignment]) -> list[pb.PartitionAssignment]:

@@ -40,6 +40,7 @@ from streamlog.cluster.metadata.records import (
 from streamlog.cluster.metadata.relocation import Relocation
 from streamlog.cluster.metadata.state import NodeCondition, Topic
 from streamlog.cluster.view import ClusterView
+from streamlog.model.cluster_version import KAFKA
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
@@ -72,6 +73,14 @@ class Operations:
 
     # Topics and producers.
 
+    @property
+    def default_replication_factor(self) -> int:
+        """Of a topic that names none."""
+        # Controllers count although one may not have registered yet: the first topic of a young
+        # cluster must not get fewer replicas than it will have nodes.
+        nodes = len(self._view.other_nodes()) + 1
+        return min(self._settings.now.default_replication_factor, nodes)
+
     async def create_topic(
         self,
         name: str,
@@ -79,6 +88,7 @@ class Operations:
         partition_count: int = 0,
         replication_factor: int = 0,
         overrides: Mapping[str, str] | None = None,
+        assigned: Sequence[Assignment] = (),
         validate_only: bool = False,
         timeout_ms: float | None = None,
     ) -> Topic:
@@ -89,16 +99,16 @@ class Operations:
         METADATA_OUTCOME_UNKNOWN.
         """
         check_topic_name(name)
-        # Controllers count although one may not have registered yet: the first topic of a young
-        # cluster must not get fewer replicas than it will have nodes.
-        nodes = len(self._view.other_nodes()) + 1
+        if assigned:
+            self._check_version("assigning new partitions")
         command = CreateTopic(
             name,
             partition_count or self._settings.now.default_partitions,
-            replication_factor or min(self._settings.now.default_replication_factor, nodes),
+            replication_factor or self.default_replication_factor,
             dict(overrides or {}),
             self._request_id(),
             validate_only,
+            assignments=tuple(assigned),
         )
         return await self._change_topic(command, timeout_ms)
 
@@ -123,18 +133,27 @@ class Operations:
         name: str,
         *,
         partition_count: int,
+        assigned: Sequence[Assignment] = (),
         validate_only: bool = False,
         timeout_ms: float | None = None,
     ) -> Topic:
         """Give a topic `partition_count` partitions in all. Raises as alter_topic."""
         check_topic_name(name)
-        command = AddPartitions(name, partition_count, validate_only, request_id=self._request_id())
+        if assigned:
+            self._check_version("assigning new partitions")
+        command = AddPartitions(
+            name, partition_count, validate_only, (), self._request_id(), tuple(assigned)
+        )
         return await self._change_topic(command, timeout_ms)
 
-    async def delete_topic(self, name: str, *, timeout_ms: float | None = None) -> None:
+    async def delete_topic(
+        self, name: str, *, topic_id: int = 0, timeout_ms: float | None = None
+    ) -> None:
         """Delete a topic; committed when it returns, the files follow. Raises as alter_topic."""
         check_topic_name(name)
-        await self._change(DeleteTopic(name, self._request_id()), timeout_ms)
+        if topic_id:
+            self._check_version("deleting a topic by its id")
+        await self._change(DeleteTopic(name, self._request_id(), topic_id), timeout_ms)
 
     async def wait_for_topic(self, name: str, timeout_ms: float) -> Topic:
         """The topic, as soon as this node knows it. Raises UNKNOWN_TOPIC when the time is up."""
@@ -240,12 +259,23 @@ class Operations:
     async def alter_access(self, command: AlterAccess) -> tuple[AccessChanged, Offset]:
         """What changed, and the offset of the metadata from which on it holds. Raises StreamlogError:
         UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION, INVALID_REQUEST, METADATA_*."""
+        if command.merge_credentials:
+            self._check_version("changing single credentials")
         key = self._random.getrandbits(256).to_bytes(32)
         executed = await self._change(
             replace(command, decoy_key=key, request_id=self._request_id())
         )
         assert executed.access_changed is not None
         return executed.access_changed, executed.metadata_offset
+
+    def _check_version(self, what: str) -> None:
+        """Here, because a metadata leader of an older release would overlook the field."""
+        if self._view.state is None or self._view.state.cluster_version < KAFKA:
+            raise StreamlogError(
+                Reason.UNSUPPORTED_VERSION,
+                f"{what} needs cluster version {KAFKA}: upgrade all nodes, then"
+                " `streamlog cluster raise-version`",
+            )
 
     def _request_id(self) -> int:
         """Makes the repetition of a change harmless, and so an answer that got lost."""

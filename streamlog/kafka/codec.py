@@ -31,6 +31,7 @@ _FORMATS: Final = {
     "int16": "h",
     "int32": "i",
     "int64": "q",
+    "float64": "d",
     "bool": "?",
     "uuid": "16s",
 }

@@ -177,18 +177,20 @@ class DescribeAccessResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[AccessEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class AlterAccessRequest(_message.Message):
-    __slots__ = ("put", "remove", "replace_users", "validate_only", "force")
+    __slots__ = ("put", "remove", "replace_users", "validate_only", "force", "merge_credentials")
     PUT_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
     REPLACE_USERS_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
+    MERGE_CREDENTIALS_FIELD_NUMBER: _ClassVar[int]
     put: _containers.RepeatedCompositeFieldContainer[AccessEntry]
     remove: _containers.RepeatedCompositeFieldContainer[AccessEntry]
     replace_users: bool
     validate_only: bool
     force: bool
-    def __init__(self, put: _Optional[_Iterable[_Union[AccessEntry, _Mapping]]] = ..., remove: _Optional[_Iterable[_Union[AccessEntry, _Mapping]]] = ..., replace_users: bool = ..., validate_only: bool = ..., force: bool = ...) -> None: ...
+    merge_credentials: bool
+    def __init__(self, put: _Optional[_Iterable[_Union[AccessEntry, _Mapping]]] = ..., remove: _Optional[_Iterable[_Union[AccessEntry, _Mapping]]] = ..., replace_users: bool = ..., validate_only: bool = ..., force: bool = ..., merge_credentials: bool = ...) -> None: ...
 
 class AlterAccessResponse(_message.Message):
     __slots__ = ("added", "removed", "unconfirmed_node_ids")

@@ -19,7 +19,7 @@ REPLICA_ROLE_FOLLOWER: ReplicaRole
 REPLICA_ROLE_LEARNER: ReplicaRole
 
 class CreateTopicRequest(_message.Message):
-    __slots__ = ("name", "partition_count", "replication_factor", "config", "validate_only")
+    __slots__ = ("name", "partition_count", "replication_factor", "config", "validate_only", "assignments")
     class ConfigEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -32,12 +32,14 @@ class CreateTopicRequest(_message.Message):
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     partition_count: int
     replication_factor: int
     config: _containers.ScalarMap[str, str]
     validate_only: bool
-    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., config: _Optional[_Mapping[str, str]] = ..., validate_only: bool = ...) -> None: ...
+    assignments: _containers.RepeatedCompositeFieldContainer[PartitionAssignment]
+    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., config: _Optional[_Mapping[str, str]] = ..., validate_only: bool = ..., assignments: _Optional[_Iterable[_Union[PartitionAssignment, _Mapping]]] = ...) -> None: ...
 
 class CreateTopicResponse(_message.Message):
     __slots__ = ("topic",)
@@ -78,14 +80,16 @@ class AlterTopicResponse(_message.Message):
     def __init__(self, config: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class AddPartitionsRequest(_message.Message):
-    __slots__ = ("name", "partition_count", "validate_only")
+    __slots__ = ("name", "partition_count", "validate_only", "assignments")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     partition_count: int
     validate_only: bool
-    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., validate_only: bool = ...) -> None: ...
+    assignments: _containers.RepeatedCompositeFieldContainer[PartitionAssignment]
+    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., validate_only: bool = ..., assignments: _Optional[_Iterable[_Union[PartitionAssignment, _Mapping]]] = ...) -> None: ...
 
 class AddPartitionsResponse(_message.Message):
     __slots__ = ("topic",)
@@ -94,10 +98,12 @@ class AddPartitionsResponse(_message.Message):
     def __init__(self, topic: _Optional[_Union[_log_service_pb2.TopicMetadata, _Mapping]] = ...) -> None: ...
 
 class DeleteTopicRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class DeleteTopicResponse(_message.Message):
     __slots__ = ()

@@ -49,6 +49,8 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     if command.only_first and state.decoy_key:
         return Decision((), AccessChanged())
     before = state.access
+    if command.merge_credentials:
+        command = replace(command, put=tuple(_merged(before, each) for each in command.put))
     after = _with(_without(before, command.remove), command)
     if command.caller:
         _check_not_locked_out(after, command)
@@ -58,6 +60,20 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     decoy_key = b"" if state.decoy_key else command.decoy_key
     record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
     return Decision(() if command.validate_only else (record,), change)
+
+
+def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:
+    if not isinstance(entry, User):
+        return entry
+    before = entries.get(entry.key)
+    kept = {each.mechanism: each for each in before.credentials} if isinstance(before, User) else {}
+    for each in entry.credentials:
+        if each.iterations:
+            kept[each.mechanism] = each
+        elif kept.pop(each.mechanism, None) is None:
+            what = f"{each.mechanism} credential of {entry}"[:SHOWN_CHARACTERS_MAX]
+            raise StreamlogError(Reason.UNKNOWN_ACCESS_ENTRY, f"there is no {what}")
+    return User(entry.name, tuple(kept.values()))
 
 
 def _not_in(
@@ -87,7 +103,7 @@ def _with(entries: Mapping[str, AccessEntry], command: AlterAccess) -> dict[str,
             check_user(after, _user_of(entry))
         elif command.replace_users:
             _check_exists(entries, entry)
-        elif entries.get(entry.key, entry) != entry:
+        elif entries.get(entry.key, entry) != entry and not command.merge_credentials:
             raise StreamlogError(Reason.USER_EXISTS, f"the {entry} exists")
     if len(after) > ENTRIES_MAX:
         raise StreamlogError(

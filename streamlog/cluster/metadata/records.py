@@ -47,6 +47,8 @@ class CreateTopic:
     validate_only: bool = False
     avoided_nodes: tuple[NodeId, ...] = ()
     """They get replicas only when there are too few others."""
+    assignments: tuple[Assignment, ...] = ()
+    """Of all partitions, in order; empty: they are placed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,7 @@ class AddPartitions:
     validate_only: bool = False
     avoided_nodes: tuple[NodeId, ...] = ()
     request_id: int = 0
+    assignments: tuple[Assignment, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,8 @@ class DeleteTopic:
 
     name: str
     request_id: int = 0
+    topic_id: int = 0
+    """That it must have; 0: any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,6 +222,8 @@ class AlterAccess:
     decoy_key: bytes = field(default=b"", repr=False)
     """Random; it is kept if this is the first change."""
     request_id: int = 0
+    merge_credentials: bool = False
+    """Users keep the credentials of other mechanisms; one of 0 iterations is deleted."""
 
 
 Command = (

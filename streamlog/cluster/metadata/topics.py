@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from replication.runtime.machine import Decision
@@ -19,6 +19,7 @@ from streamlog.cluster.metadata.placement import place
 from streamlog.cluster.metadata.records import (
     AddPartitions,
     AlterTopic,
+    Assignment,
     CreateTopic,
     DeleteTopic,
     PartitionsAdded,
@@ -71,9 +72,7 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
     record = TopicCreated(
         state.next_topic_id,
         command.name,
-        _place(
-            state, None, command.partition_count, command.replication_factor, command.avoided_nodes
-        ),
+        _place(state, None, command.replication_factor, command),
         overrides,
         command.request_id,
     )
@@ -102,9 +101,7 @@ def add_partitions(state: MetadataState, command: AddPartitions) -> Decision[Rec
     check_partition_count(command.partition_count, present, state.partition_count)
     replication_factor = len(topic.partitions[0].replicas)
     _check_nodes(state, replication_factor, command.avoided_nodes)
-    placed = _place(
-        state, topic, command.partition_count - present, replication_factor, command.avoided_nodes
-    )
+    placed = _place(state, topic, replication_factor, command)
     grown = grown_topic(topic, placed, _NOWHERE)
     if command.validate_only:
         return Decision((), grown)
@@ -116,6 +113,11 @@ def delete_topic(state: MetadataState, command: DeleteTopic) -> Decision[Record]
     if was_done(state, command.request_id):
         return Decision((), None)
     topic = find_topic(state, command.name)
+    if command.topic_id not in (0, topic.topic_id):
+        raise StreamlogError(
+            Reason.UNKNOWN_TOPIC,
+            f"topic {topic.name!r} has the id {topic.topic_id}, not {command.topic_id}",
+        )
     return Decision((TopicDeleted(topic.topic_id, command.request_id),), None)
 
 
@@ -157,12 +159,13 @@ def _check_nodes(state: MetadataState, replication_factor: int, dead: Collection
 def _place(
     state: MetadataState,
     topic: Topic | None,
-    count: int,
     replication_factor: int,
-    dead: Collection[NodeId],
+    command: CreateTopic | AddPartitions,
 ) -> tuple[Placed, ...]:
-    """Place `count` partitions more, with group ids from the next one on. Nodes in maintenance, and
+    """Place the new partitions, with group ids from the next one on. Nodes in maintenance, and
     then those that seem dead, get replicas only where the others do not suffice."""
+    numbers = range(len(topic.partitions) if topic else 0, command.partition_count)
+    dead = command.avoided_nodes
     nodes = candidates(state, topic, in_service(state, dead))
     if len(nodes) < replication_factor:
         nodes = [
@@ -172,7 +175,11 @@ def _place(
     # Replicas of one node are equal in all partitions: one object serves them all.
     made: dict[tuple[int, NodeId], Replica] = {}
     placed: list[Placed] = []
-    chosen_nodes = place(count, replication_factor, nodes)
+    if command.assignments:
+        able = [each.node_id for each in in_service(state, dead)]
+        chosen_nodes = _assigned(command.assignments, numbers, replication_factor, able)
+    else:
+        chosen_nodes = place(len(numbers), replication_factor, nodes)
     for index, chosen in enumerate(chosen_nodes):
         replicas: list[Replica] = []
         for position, node_id in enumerate(chosen, start=1):
@@ -183,3 +190,22 @@ def _place(
             replicas.append(made[key])
         placed.append(Placed(GroupId(state.next_group_id + index), tuple(replicas)))
     return tuple(placed)
+
+
+def _assigned(
+    assignments: Sequence[Assignment], numbers: range, replication_factor: int, able: list[NodeId]
+) -> Sequence[tuple[NodeId, ...]]:
+    if [each.partition for each in assignments] != list(numbers):
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"assignments must name each of the partitions {numbers[0]} to {numbers[-1]}, in order",
+        )
+    for each in assignments:
+        nodes = each.node_ids
+        if not len(nodes) == len(set(nodes).intersection(able)) == replication_factor:
+            raise StreamlogError(
+                Reason.INVALID_REQUEST,
+                f"partition {each.partition} is assigned to {list(nodes[:20])}; it needs"
+                f" {replication_factor} different nodes of those that are alive and in service: {able}",
+            )
+    return [each.node_ids for each in assignments]

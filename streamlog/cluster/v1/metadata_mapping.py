@@ -99,6 +99,7 @@ def add_partitions_from_proto(message: pb.AddPartitions) -> AddPartitions:
         message.validate_only,
         tuple(map(NodeId, message.avoided_node_ids)),
         message.request_id,
+        tuple(map(assignment_from_proto, message.assignments)),
     )
 
 
@@ -113,6 +114,8 @@ def add_partitions_to_proto(
     message.validate_only = value.validate_only
     message.avoided_node_ids.extend(value.avoided_nodes)
     message.request_id = value.request_id
+    for assignment in value.assignments:
+        assignment_to_proto(assignment, message.assignments.add())
     return message
 
 
@@ -144,6 +147,7 @@ def alter_access_from_proto(message: pb.AlterAccess) -> AlterAccess:
         tuple(message.caller_roles),
         message.decoy_key,
         message.request_id,
+        message.merge_credentials,
     )
 
 
@@ -162,6 +166,7 @@ def alter_access_to_proto(
     message.caller_roles.extend(value.caller_roles)
     message.decoy_key = value.decoy_key
     message.request_id = value.request_id
+    message.merge_credentials = value.merge_credentials
     return message
 
 
@@ -348,6 +353,7 @@ def create_topic_from_proto(message: pb.CreateTopic) -> CreateTopic:
         message.request_id,
         message.validate_only,
         tuple(map(NodeId, message.avoided_node_ids)),
+        tuple(map(assignment_from_proto, message.assignments)),
     )
 
 
@@ -367,12 +373,14 @@ def create_topic_to_proto(
     message.request_id = value.request_id
     message.validate_only = value.validate_only
     message.avoided_node_ids.extend(value.avoided_nodes)
+    for assignment in value.assignments:
+        assignment_to_proto(assignment, message.assignments.add())
     return message
 
 
 def delete_topic_from_proto(message: pb.DeleteTopic) -> DeleteTopic:
     """The inverse."""
-    return DeleteTopic(message.name, message.request_id)
+    return DeleteTopic(message.name, message.request_id, message.topic_id)
 
 
 def delete_topic_to_proto(
@@ -383,6 +391,7 @@ def delete_topic_to_proto(
         message = pb.DeleteTopic()
     message.name = value.name
     message.request_id = value.request_id
+    message.topic_id = value.topic_id
     return message
 
 

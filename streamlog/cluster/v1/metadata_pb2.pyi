@@ -314,7 +314,7 @@ class RegisterNode(_message.Message):
     def __init__(self, cluster_id_high: _Optional[int] = ..., cluster_id_low: _Optional[int] = ..., node: _Optional[_Union[NodeRegistration, _Mapping]] = ..., lost_metadata_replica_id: _Optional[int] = ...) -> None: ...
 
 class CreateTopic(_message.Message):
-    __slots__ = ("name", "partition_count", "replication_factor", "overrides", "request_id", "validate_only", "avoided_node_ids")
+    __slots__ = ("name", "partition_count", "replication_factor", "overrides", "request_id", "validate_only", "avoided_node_ids", "assignments")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
@@ -322,6 +322,7 @@ class CreateTopic(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     AVOIDED_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     partition_count: int
     replication_factor: int
@@ -329,7 +330,8 @@ class CreateTopic(_message.Message):
     request_id: int
     validate_only: bool
     avoided_node_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    assignments: _containers.RepeatedCompositeFieldContainer[Assignment]
+    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ...) -> None: ...
 
 class AlterTopic(_message.Message):
     __slots__ = ("name", "set", "unset", "validate_only", "request_id")
@@ -346,26 +348,30 @@ class AlterTopic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., set: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ..., request_id: _Optional[int] = ...) -> None: ...
 
 class AddPartitions(_message.Message):
-    __slots__ = ("name", "partition_count", "validate_only", "avoided_node_ids", "request_id")
+    __slots__ = ("name", "partition_count", "validate_only", "avoided_node_ids", "request_id", "assignments")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     AVOIDED_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     partition_count: int
     validate_only: bool
     avoided_node_ids: _containers.RepeatedScalarFieldContainer[int]
     request_id: int
-    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[int] = ...) -> None: ...
+    assignments: _containers.RepeatedCompositeFieldContainer[Assignment]
+    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[int] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ...) -> None: ...
 
 class DeleteTopic(_message.Message):
-    __slots__ = ("name", "request_id")
+    __slots__ = ("name", "request_id", "topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     request_id: int
-    def __init__(self, name: _Optional[str] = ..., request_id: _Optional[int] = ...) -> None: ...
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., request_id: _Optional[int] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class AllocateProducerIds(_message.Message):
     __slots__ = ("node_id", "count")
@@ -536,7 +542,7 @@ class MetadataCommand(_message.Message):
     def __init__(self, register_node: _Optional[_Union[RegisterNode, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., alter_topic: _Optional[_Union[AlterTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., allocate_producer_ids: _Optional[_Union[AllocateProducerIds, _Mapping]] = ..., set_node_condition: _Optional[_Union[SetNodeCondition, _Mapping]] = ..., remove_node: _Optional[_Union[RemoveNode, _Mapping]] = ..., set_controllers: _Optional[_Union[SetControllers, _Mapping]] = ..., reassign_partitions: _Optional[_Union[ReassignPartitions, _Mapping]] = ..., set_replication_factor: _Optional[_Union[SetReplicationFactor, _Mapping]] = ..., renew_replica: _Optional[_Union[RenewReplica, _Mapping]] = ..., settle_partitions: _Optional[_Union[SettlePartitions, _Mapping]] = ..., raise_cluster_version: _Optional[_Union[RaiseClusterVersion, _Mapping]] = ..., alter_access: _Optional[_Union[AlterAccess, _Mapping]] = ...) -> None: ...
 
 class AlterAccess(_message.Message):
-    __slots__ = ("put", "remove", "replace_users", "validate_only", "only_first", "caller", "caller_roles", "decoy_key", "request_id")
+    __slots__ = ("put", "remove", "replace_users", "validate_only", "only_first", "caller", "caller_roles", "decoy_key", "request_id", "merge_credentials")
     PUT_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
     REPLACE_USERS_FIELD_NUMBER: _ClassVar[int]
@@ -546,6 +552,7 @@ class AlterAccess(_message.Message):
     CALLER_ROLES_FIELD_NUMBER: _ClassVar[int]
     DECOY_KEY_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    MERGE_CREDENTIALS_FIELD_NUMBER: _ClassVar[int]
     put: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
     remove: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
     replace_users: bool
@@ -555,7 +562,8 @@ class AlterAccess(_message.Message):
     caller_roles: _containers.RepeatedScalarFieldContainer[str]
     decoy_key: bytes
     request_id: int
-    def __init__(self, put: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., remove: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., replace_users: bool = ..., validate_only: bool = ..., only_first: bool = ..., caller: _Optional[str] = ..., caller_roles: _Optional[_Iterable[str]] = ..., decoy_key: _Optional[bytes] = ..., request_id: _Optional[int] = ...) -> None: ...
+    merge_credentials: bool
+    def __init__(self, put: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., remove: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., replace_users: bool = ..., validate_only: bool = ..., only_first: bool = ..., caller: _Optional[str] = ..., caller_roles: _Optional[_Iterable[str]] = ..., decoy_key: _Optional[bytes] = ..., request_id: _Optional[int] = ..., merge_credentials: bool = ...) -> None: ...
 
 class AccessChanged(_message.Message):
     __slots__ = ("added", "removed", "decoy_key", "request_id")

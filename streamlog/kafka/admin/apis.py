@@ -2,9 +2,50 @@
 
 from functools import partial
 
-from streamlog.kafka.admin import metadata
+from streamlog.kafka.admin import acls, configs, metadata, replicas, topics, users
+from streamlog.kafka.admin.entries import as_a_whole
 from streamlog.kafka.api import AnyApi, Api, Parts
-from streamlog.kafka.messages.describe_cluster import DescribeClusterRequest
+from streamlog.kafka.messages.alter_configs import AlterConfigsRequest
+from streamlog.kafka.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+)
+from streamlog.kafka.messages.alter_user_scram_credentials import (
+    AlterUserScramCredentialsRequest,
+)
+from streamlog.kafka.messages.create_acls import CreateAclsRequest
+from streamlog.kafka.messages.create_partitions import (
+    CreatePartitionsRequest,
+)
+from streamlog.kafka.messages.create_topics import CreateTopicsRequest
+from streamlog.kafka.messages.delete_acls import DeleteAclsRequest
+from streamlog.kafka.messages.delete_records import DeleteRecordsRequest
+from streamlog.kafka.messages.delete_topics import DeleteTopicsRequest
+from streamlog.kafka.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
+from streamlog.kafka.messages.describe_client_quotas import (
+    DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+)
+from streamlog.kafka.messages.describe_cluster import (
+    DescribeClusterRequest,
+)
+from streamlog.kafka.messages.describe_configs import (
+    DescribeConfigsRequest,
+)
+from streamlog.kafka.messages.describe_log_dirs import (
+    DescribeLogDirsRequest,
+)
+from streamlog.kafka.messages.describe_user_scram_credentials import (
+    DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+)
+from streamlog.kafka.messages.incremental_alter_configs import (
+    IncrementalAlterConfigsRequest,
+)
+from streamlog.kafka.messages.list_partition_reassignments import (
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+)
 from streamlog.kafka.messages.metadata import MetadataRequest
 
 
@@ -13,4 +54,40 @@ def apis(parts: Parts) -> list[AnyApi]:
     return [
         Api(MetadataRequest, partial(metadata.metadata, parts)),
         Api(DescribeClusterRequest, partial(metadata.describe_cluster, parts)),
+        Api(CreateTopicsRequest, partial(topics.create_topics, parts)),
+        Api(CreatePartitionsRequest, partial(topics.create_partitions, parts)),
+        Api(DeleteTopicsRequest, partial(topics.delete_topics, parts)),
+        Api(DeleteRecordsRequest, partial(topics.delete_records, parts)),
+        Api(DescribeConfigsRequest, partial(configs.describe_configs, parts)),
+        Api(AlterConfigsRequest, partial(configs.alter_configs, parts)),
+        Api(IncrementalAlterConfigsRequest, partial(configs.incremental_alter_configs, parts)),
+        Api(DescribeLogDirsRequest, replicas.describe_log_dirs),
+        Api(
+            ListPartitionReassignmentsRequest,
+            partial(replicas.list_reassignments, parts),
+            as_a_whole(ListPartitionReassignmentsResponse),
+        ),
+        Api(
+            AlterPartitionReassignmentsRequest,
+            replicas.alter_reassignments,
+            as_a_whole(AlterPartitionReassignmentsResponse),
+        ),
+        Api(
+            DescribeAclsRequest,
+            partial(acls.describe_acls, parts),
+            as_a_whole(DescribeAclsResponse),
+        ),
+        Api(CreateAclsRequest, acls.create_acls, acls.none_created),
+        Api(DeleteAclsRequest, partial(acls.delete_acls, parts), acls.none_deleted),
+        Api(
+            DescribeUserScramCredentialsRequest,
+            partial(users.describe_credentials, parts),
+            as_a_whole(DescribeUserScramCredentialsResponse),
+        ),
+        Api(AlterUserScramCredentialsRequest, users.alter_credentials),
+        Api(
+            DescribeClientQuotasRequest,
+            partial(users.describe_quotas, parts),
+            as_a_whole(DescribeClientQuotasResponse),
+        ),
     ]

@@ -4,12 +4,14 @@ takes changes."""
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
 from replication.types import NodeId
 from streamlog.broker.leaders import known_leader
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.state import Partition, Topic
+from streamlog.kafka.admin.replicas import adding_nodes, all_nodes
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.authorized_operations import authorized_operations
 from streamlog.kafka.errors import ErrorCode, code_of
@@ -27,12 +29,15 @@ from streamlog.kafka.messages.metadata import (
 )
 from streamlog.kafka.topic_ids import NO_UUID, topic_of, uuid_of
 from streamlog.model.access.entries import ResourceType
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.settings.address import host_of, port_of
+from streamlog.v1 import admin_service_pb2 as pb
 
 ENTRIES_AT_ONCE: Final = 500
 """After so many topics and partitions the event loop does other work first."""
+CREATE_MS: Final = 1_000
+"""For so long a request creates topics; the client asks again for the rest."""
 _BROKERS: Final = 1
 
 
@@ -80,6 +85,12 @@ class _Answer:
         self._reachable = {node_id for node_id, *_ in self._brokers}
         self._live = self._host.live_nodes()
         self._entries = 0
+        self._creates = (
+            parts.settings.now.auto_create_topics
+            and request.body.allow_auto_topic_creation
+            and bool(request.body.topics)
+        )
+        self._clock, self._begun_ms = parts.clock, parts.clock.monotonic_ms()
 
     async def make(self) -> MetadataResponse:
         view, body, call = self._view, self._request.body, self._request.call
@@ -111,10 +122,25 @@ class _Answer:
                 refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, wanted)
                 permit.require(wanted)
                 check_topic_name(wanted)
+                if self._creates and not (self._view.topic(wanted) or is_internal(wanted)):
+                    refusal.error_code = ErrorCode.LEADER_NOT_AVAILABLE
+                    await self._create(wanted)
                 topic = self._view.topic(wanted)
         except StreamlogError as error:
             topic, refusal.error_code = None, code_of(error)
         return await self._topic(topic) if topic else refusal
+
+    async def _create(self, name: str) -> None:
+        if (left_ms := self._begun_ms + CREATE_MS - self._clock.monotonic_ms()) <= 0:
+            return
+        wanted = pb.CreateTopicRequest(name=name)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(left_ms / 1_000):
+                    await self._request.native("CreateTopic", wanted, pb.CreateTopicResponse)
+        except StreamlogError as error:
+            if not (error.reason is Reason.TOPIC_EXISTS or error.reason.info.retriable):
+                raise
 
     async def _topic(self, topic: Topic) -> MetadataResponseTopic:
         answer = MetadataResponseTopic(
@@ -133,13 +159,14 @@ class _Answer:
         await self._count_entry()
         leader = known_leader(self._host, self._node_id, partition.group_id, self._live)
         leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
-        nodes = list({each.node_id: None for each in partition.replicas + partition.leaving})
+        nodes, adding = all_nodes(partition), adding_nodes(partition)
+        in_sync = self._live.difference(adding) | {leader_id} if adding else self._live
         return MetadataResponsePartition(
             ErrorCode.LEADER_NOT_AVAILABLE if leader_id < 0 else ErrorCode.NONE,
             partition.number,
             leader_id,
             replica_nodes=nodes,
-            isr_nodes=[node for node in nodes if node in self._live],
+            isr_nodes=[node for node in nodes if node in in_sync],
             offline_replicas=[node for node in nodes if node not in self._reachable],
         )
 

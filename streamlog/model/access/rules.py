@@ -154,6 +154,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
 }
 """By service and method."""
 
+_ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
 _NATIVE = Rule()
 """The handler calls methods of the table above as the user."""
 _MEMBER = Rule((_group(_READ, "group_id"),))
@@ -166,7 +167,7 @@ KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
     "ListOffsets": Rule(each=_topic(_DESCRIBE)),
     "InitProducerId": _NATIVE,
-    "DeleteRecords": _NATIVE,
+    "DeleteRecords": Rule(each=_topic(_DELETE)),
     "FindCoordinator": _NATIVE,
     "JoinGroup": _MEMBER,
     "SyncGroup": _MEMBER,
@@ -179,19 +180,21 @@ KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "ListGroups": _NATIVE,
     "DeleteGroups": _NATIVE,
     "Metadata": Rule(each=_topic(_DESCRIBE)),
-    "DescribeCluster": _NATIVE,
+    "DescribeCluster": _ANY_USER,
     "CreateTopics": _NATIVE,
-    "DeleteTopics": _NATIVE,
-    "CreatePartitions": _NATIVE,
-    "DescribeConfigs": _NATIVE,
-    "AlterConfigs": _NATIVE,
-    "IncrementalAlterConfigs": _NATIVE,
+    "DeleteTopics": Rule(each=_topic(_DELETE)),
+    "CreatePartitions": Rule(each=_topic(Operation.ALTER)),
+    "DescribeConfigs": Rule(each=_topic(_DESCRIBE)),
+    "AlterConfigs": Rule(each=_topic(Operation.ALTER_CONFIGS)),
+    "IncrementalAlterConfigs": Rule(each=_topic(Operation.ALTER_CONFIGS)),
     "DescribeLogDirs": _NATIVE,
-    "ListPartitionReassignments": _NATIVE,
-    "DescribeAcls": _NATIVE,
-    "CreateAcls": _NATIVE,
-    "DeleteAcls": _NATIVE,
-    "DescribeUserScramCredentials": _NATIVE,
+    "ListPartitionReassignments": _DESCRIBE_CLUSTER,
+    "AlterPartitionReassignments": _ADMINISTRATOR,
+    "DescribeAcls": _DESCRIBE_CLUSTER,
+    "CreateAcls": _ADMINISTRATOR,
+    "DeleteAcls": _ADMINISTRATOR,
+    "DescribeUserScramCredentials": _DESCRIBE_CLUSTER,
     "AlterUserScramCredentials": _NATIVE,
+    "DescribeClientQuotas": _DESCRIBE_CLUSTER,
 }
 """By the name of the API in Kafka's protocol."""

@@ -61,6 +61,11 @@ def derive(
 ) -> ScramCredential:
     """The credential of a password. `salt`: SALT_BYTES random ones, for this mechanism alone."""
     salted = salted_password(mechanism, password, salt, iterations)
+    return from_salted(mechanism, salted, salt, iterations)
+
+
+def from_salted(mechanism: str, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
+    """The credential of a salted password, which Kafka's clients send."""
     _, stored_key, server_key = _keys(MECHANISMS[mechanism], salted)
     return ScramCredential(mechanism, iterations, salt, stored_key, server_key)
 

@@ -250,6 +250,12 @@ class NodeConfig:
         "Replicas of a topic that names no number; with fewer nodes, as many as there are.",
         live=True,
     )
+    auto_create_topics: bool = setting(
+        BooleanSetting(False),
+        "A topic that a Kafka client asks for is created with the defaults, if the client allows"
+        " that and its user may create it.",
+        live=True,
+    )
     # Consumer groups.
     groups_partitions: int = setting(
         IntegerSetting(16, 1, 1_000),

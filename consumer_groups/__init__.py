@@ -107,6 +107,12 @@ nothing.
 5. Stop handing out records when its session is not confirmed within the session timeout, counted on
    its own clock from when it sent the last heartbeat that was answered.
 
+## Members that poll
+
+Kafka's consumers have no stream, and do not keep the duties above in this form. `coordinator.polling`
+keeps them for such a member, heartbeat by heartbeat. Each of its steps uses up a group epoch, with
+the same target.
+
 ## Static members
 
 A member with an instance id that goes without leaving keeps its partitions until its session

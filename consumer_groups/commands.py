@@ -18,6 +18,7 @@ from consumer_groups.types import (
     GroupName,
     MemberId,
     MemberInfo,
+    Subscription,
     TopicCatalog,
     TopicPartition,
 )
@@ -58,6 +59,30 @@ class Join:
     member_epoch: Epoch = NO_EPOCH
     holder_connected: bool = False
     """The member that holds `member.instance_id` has a stream to this coordinator."""
+    polls: bool = False
+    """It is part of a Poll: the subscription may be empty, and its topics need not exist."""
+
+
+@dataclass(frozen=True, slots=True)
+class Poll:
+    """The heartbeat of a member without a stream. It joins, subscribes and acknowledges by it."""
+
+    group: GroupName
+    member: MemberInfo
+    subscription: Subscription
+    """See Poller."""
+    catalog: TopicCatalog
+    now_ms: int
+    member_epoch: Epoch = NO_EPOCH
+    """0: it holds nothing."""
+    owned: frozenset[TopicPartition] | None = None
+    """None: as it said before."""
+    completed_at: Epoch = NO_EPOCH
+    """The member's epoch when the caller filled in what the heartbeat left out; 0: nothing was."""
+    away: bool = False
+    """See Poller; with epoch 0."""
+    holder_connected: bool = False
+    """See Join."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +191,7 @@ class DeleteGroup:
 
 Command = (
     Join
+    | Poll
     | AcknowledgeRevocation
     | Leave
     | ExpireMember

@@ -18,6 +18,7 @@ from consumer_groups.types import (
     MemberId,
     MemberInfo,
     PartitionSerial,
+    Poller,
     TopicId,
     TopicPartition,
     TopicView,
@@ -70,6 +71,15 @@ class MemberJoined:
     joined_at_ms: int
     replaces: MemberId = NOBODY
     """This member is gone, what it owned is free, and its target is the new member's."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberPolled:
+    """A member that polls has come so far. Its epoch is now the group's, and the target's."""
+
+    group: GroupName
+    member_id: MemberId
+    poller: Poller
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +205,7 @@ class GroupDeleted:
 Record = (
     GroupCreated
     | MemberJoined
+    | MemberPolled
     | MemberRemoved
     | EpochBumped
     | TopicsResolved

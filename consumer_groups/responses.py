@@ -70,6 +70,19 @@ class Joined:
 
 
 @dataclass(frozen=True, slots=True)
+class Polled:
+    """Answer to Poll."""
+
+    member_epoch: Epoch
+    assigned: tuple[TopicPartition, ...]
+    """Ascending."""
+    settled: bool
+    """It has taken its target, and nothing else."""
+    member_count: int
+    """Of the group."""
+
+
+@dataclass(frozen=True, slots=True)
 class Acknowledged:
     """Answer to AcknowledgeRevocation."""
 
@@ -108,4 +121,4 @@ class OffsetsRemoved:
     group_deleted: bool = False
 
 
-Response = Changed | Joined | Acknowledged | Expired | OffsetsStored | OffsetsRemoved
+Response = Changed | Joined | Polled | Acknowledged | Expired | OffsetsStored | OffsetsRemoved

@@ -145,3 +145,27 @@ class MemberInfo:
     """It is expired when nothing was heard of it for so long; 1,000 to 1,800,000."""
     rebalance_timeout_ms: int = 60_000
     """It is expired when a revocation is not acknowledged for so long; 1,000 to 3,600,000."""
+
+
+@dataclass(frozen=True, slots=True)
+class Poller:
+    """What a member that polls was told and has reported; see `coordinator.polling`."""
+
+    subscription: Subscription = Subscription()
+    """As it said it. Its MemberInfo has the names that this comes to for its user."""
+    epoch: Epoch = NO_EPOCH
+    """What it is told as its member epoch."""
+    oldest_epoch: Epoch = NO_EPOCH
+    """That it may still show."""
+    away: bool = False
+    """A static member has stopped, and will be back."""
+    since: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
+    """When it was first told of each partition, since it last joined."""
+    offered: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
+    """With the epoch of the last change, as are the next two."""
+    taken: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
+    withdrawn: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
+
+    def may_read(self, partition: TopicPartition) -> bool:
+        """For all that the coordinator knows."""
+        return partition in self.since or partition in self.withdrawn

@@ -59,6 +59,8 @@ VERSIONS: Final = {
     "DescribeUserScramCredentials": "0",
     "AlterUserScramCredentials": "0",
     "DescribeCluster": "0-1",
+    "ConsumerGroupHeartbeat": "0-1",
+    "ConsumerGroupDescribe": "0-1",
     "ConsumerProtocolSubscription": "0-3",
     "ConsumerProtocolAssignment": "0-3",
 }
@@ -88,7 +90,7 @@ def snake_case(name: str) -> str:
 
 
 def module(schemas: list[dict[str, Any]], served: range) -> str:
-    """The source of these messages."""
+    """The source of these messages; a class that both have is written once."""
     lines = [_HEAD]
     for schema in schemas:
         if _versions(schema["validVersions"], served) != served:
@@ -97,8 +99,10 @@ def module(schemas: list[dict[str, Any]], served: range) -> str:
         head.append(f"VERSIONS = {served}")
         if flexible := _versions(schema["flexibleVersions"], served):
             head.append(f"FLEXIBLE = {flexible}")
+        for common in schema.get("commonStructs", ()):
+            lines += _classes(common["name"], [], common["fields"], served)
         lines += _classes(f"{schema['name']}(Message)", head, schema["fields"], served)
-    return "\n".join(lines) + "\n"
+    return "\n".join(dict.fromkeys(lines)) + "\n"
 
 
 def _classes(
@@ -111,8 +115,7 @@ def _classes(
             if "fields" in field:
                 yield from _classes(field["type"].removeprefix("[]"), [], field["fields"], versions)
             body.append(_field(field, versions, served))
-    yield f"@dataclass(slots=True)\nclass {name}:"
-    yield from (f"    {line}" for line in body)
+    yield "\n    ".join([f"@dataclass(slots=True)\nclass {name}:", *body])
 
 
 def _field(field: dict[str, Any], versions: range, served: range) -> str:
@@ -120,8 +123,10 @@ def _field(field: dict[str, Any], versions: range, served: range) -> str:
     nullable = _versions(field.get("nullableVersions", "none"), versions)
     given = str(field.get("default", ""))
     if field["type"].startswith("[]"):
-        kind, inner = (f"[{item}]", item) if "fields" in field else (f"[{item!r}]", _TYPES[item][0])
+        kind, inner = (f"[{item!r}]", _TYPES[item][0]) if item in _TYPES else (f"[{item}]", item)
         annotation, default = f"Sequence[{inner}]", "None" if given == "null" else "()"
+    elif item not in _TYPES:
+        kind, annotation, default = item, item, "None" if nullable else item
     else:
         kind, (annotation, default) = repr(item), _TYPES[item]
         if nullable:

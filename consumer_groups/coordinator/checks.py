@@ -45,10 +45,11 @@ def check_group_name(name: GroupName) -> None:
     )
 
 
-def check_member(info: MemberInfo) -> None:
+def check_member(info: MemberInfo, *, polls: bool = False) -> None:
     """Raises INVALID_REQUEST, TOO_MANY_TOPICS, UNKNOWN_ASSIGNOR. Patterns are checked where they
     are compiled."""
-    if not _is_name(info.member_id, MEMBER_ID_CHARACTERS_MAX):
+    plain = re.sub("[+/=]", "_", info.member_id) if polls else info.member_id  # It is base64.
+    if not _is_name(plain, MEMBER_ID_CHARACTERS_MAX):
         raise _not_a_name("member id", info.member_id, MEMBER_ID_CHARACTERS_MAX)
     if info.instance_id and not _is_name(info.instance_id, NAME_CHARACTERS_MAX):
         raise _not_a_name("instance id", info.instance_id, NAME_CHARACTERS_MAX)
@@ -81,7 +82,7 @@ def check_member(info: MemberInfo) -> None:
             f" {TOPICS_PER_SUBSCRIPTION_MAX} may be named, a pattern may match more",
             {"value": str(len(topics)), "maximum": str(TOPICS_PER_SUBSCRIPTION_MAX)},
         )
-    if not topics and not info.subscription.pattern:
+    if not topics and not info.subscription.pattern and not polls:
         raise GroupError(
             Reason.INVALID_REQUEST, "a subscription names neither a topic nor a pattern"
         )

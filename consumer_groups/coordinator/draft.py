@@ -275,10 +275,11 @@ def known_member(state: CoordinatorState, name: GroupName, member_id: MemberId) 
 
 def check_epoch(name: GroupName, member: Member, epoch: Epoch) -> None:
     """A member can not have seen an epoch that it was never given. Raises STALE_MEMBER_EPOCH."""
-    if epoch > member.epoch:
+    newest = max(member.epoch, (member.poller or member).epoch)
+    if epoch > newest:
         raise GroupError(
             Reason.STALE_MEMBER_EPOCH,
             f"epoch {epoch} of member {member.info.member_id} of group {name} is out of range:"
-            f" its epoch is {member.epoch}",
-            {"epoch": str(epoch), "maximum": str(member.epoch)},
+            f" its epoch is {newest}",
+            {"epoch": str(epoch), "maximum": str(newest)},
         )

@@ -3,6 +3,7 @@
 | command | records | refused with |
 |---|---|---|
 | Join | GroupCreated, MemberJoined, TopicsResolved, EpochBumped, TargetAssigned, MembersReconciled | INVALID_*, UNKNOWN_*, STALE_*, INSTANCE_ID_IN_USE, GROUP_FULL, TOO_MANY_* |
+| Poll | those of Join and AcknowledgeRevocation, MemberPolled | as Join |
 | AcknowledgeRevocation | MembersReconciled | UNKNOWN_MEMBER, STALE_MEMBER_EPOCH |
 | Leave, ExpireMember | MemberRemoved, EpochBumped, TopicsResolved, TargetAssigned, MembersReconciled | UNKNOWN_MEMBER (Leave) |
 | TopicsChanged | TopicsResolved, PartitionsFenced, OffsetsForgotten, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_GROUP, STALE_CATALOG, TOO_MANY_* |
@@ -33,11 +34,12 @@ from consumer_groups.commands import (
     ExpireOffsets,
     Join,
     Leave,
+    Poll,
     ResetOffsets,
     StoreOffsets,
     TopicsChanged,
 )
-from consumer_groups.coordinator import codec, membership, offsets
+from consumer_groups.coordinator import codec, membership, offsets, polling
 from consumer_groups.coordinator.replay import replay
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
@@ -94,6 +96,8 @@ def _decided(state: CoordinatorState, command: Command) -> tuple[list[Record], R
     match command:
         case Join():
             return membership.join(state, command)
+        case Poll():
+            return polling.poll(state, command)
         case AcknowledgeRevocation():
             return membership.acknowledge(state, command)
         case Leave():

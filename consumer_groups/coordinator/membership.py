@@ -44,7 +44,7 @@ def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
     UNKNOWN_MEMBER, UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE,
     GROUP_FULL, TOO_MANY_*."""
     check_group_name(command.group)
-    check_member(command.member)
+    check_member(command.member, polls=command.polls)
     group = state.groups.get(command.group)
     member_id = command.member.member_id
     if command.member_epoch != NO_EPOCH:
@@ -74,7 +74,8 @@ def _resume(state: CoordinatorState, command: Join, known: Member) -> tuple[list
             {"value": ascii(info.instance_id)},
         )
     if info != before:
-        check_topics_exist(info.subscription, before.subscription, command.catalog)
+        if not command.polls:
+            check_topics_exist(info.subscription, before.subscription, command.catalog)
         draft.emit(MemberJoined(command.group, info, known.joined_epoch, known.joined_at_ms))
         topics_changed = resolve(draft, command.catalog)
         voted_otherwise = info.assignor != before.assignor
@@ -91,7 +92,8 @@ def _replaced(draft: Draft, command: Join) -> Member | None:
     group, instance_id = draft.group, command.member.instance_id
     holder = group.instances.get(instance_id) if instance_id else None
     if holder is not None:
-        if command.holder_connected:
+        poller = group.members[holder].poller
+        if command.holder_connected or (poller is not None and not poller.away):
             raise GroupError(
                 Reason.INSTANCE_ID_IN_USE,
                 f"instance id {instance_id} of group {group.name} is held by member {holder},"
@@ -111,7 +113,8 @@ def _replaced(draft: Draft, command: Join) -> Member | None:
 
 def _enter(draft: Draft, command: Join, replaced: Member | None) -> None:
     info, group = command.member, draft.group
-    check_topics_exist(info.subscription, Subscription(), command.catalog)
+    if not command.polls:
+        check_topics_exist(info.subscription, Subscription(), command.catalog)
     epoch = Epoch(group.epoch + 1)
     if replaced is None:
         draft.emit(MemberJoined(group.name, info, epoch, command.now_ms))

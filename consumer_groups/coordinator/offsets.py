@@ -35,7 +35,7 @@ from consumer_groups.records import (
     Record,
 )
 from consumer_groups.responses import Changed, OffsetsRemoved, OffsetsStored
-from consumer_groups.types import Epoch, PartitionNumber, TopicPartition
+from consumer_groups.types import NO_EPOCH, Epoch, PartitionNumber, TopicPartition
 
 
 def commit(state: CoordinatorState, command: CommitOffsets) -> tuple[list[Record], OffsetsStored]:
@@ -63,6 +63,9 @@ def _may_commit(member: Member, partition: TopicPartition, epoch: Epoch) -> bool
     granted = member.owned.get(partition)
     if granted is None:
         granted = member.revoking.get(partition)
+    if member.poller is not None and granted is not None:
+        # After a reset it reads on under the former grant, until the partition is offered anew.
+        return granted <= member.poller.since.get(partition, NO_EPOCH) <= epoch
     return granted is not None and granted <= epoch
 
 

@@ -17,6 +17,7 @@ from consumer_groups.records import (
     GroupCreated,
     GroupDeleted,
     MemberJoined,
+    MemberPolled,
     MemberRemoved,
     MembersReconciled,
     OffsetsCommitted,
@@ -101,6 +102,8 @@ def changed(group: Group, record: Record) -> Group:
             return _committed(group, [record])
         case MemberJoined():
             return _joined(group, record)
+        case MemberPolled():
+            return _polled(group, record)
         case MemberRemoved():
             return _without(group, record.member_id, record.at_ms)
         case EpochBumped():
@@ -156,6 +159,14 @@ def _joined(group: Group, record: MemberJoined) -> Group:
         wanted_by=wanted_by,
         empty_since_ms=0,
     )
+
+
+def _polled(group: Group, record: MemberPolled) -> Group:
+    member, epoch = group.members.get(record.member_id), record.poller.epoch
+    if member is None:
+        return group
+    members = {**group.members, record.member_id: replace(member, poller=record.poller)}
+    return replace(group, members=members, epoch=epoch, target_epoch=epoch)
 
 
 def _without(group: Group, member_id: MemberId, at_ms: int) -> Group:

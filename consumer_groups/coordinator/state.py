@@ -31,6 +31,7 @@ from consumer_groups.types import (
     MemberInfo,
     PartitionNumber,
     PartitionSerial,
+    Poller,
     TopicId,
     TopicPartition,
     TopicView,
@@ -55,6 +56,8 @@ class Member:
     """What it may read, with the epoch of the grant."""
     revoking: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
     """What it was asked to give up and may still commit."""
+    poller: Poller | None = None
+    """None: it has a stream."""
 
     @property
     def stable(self) -> bool:

@@ -25,6 +25,7 @@ from consumer_groups.records import (
     GroupCreated,
     GroupDeleted,
     MemberJoined,
+    MemberPolled,
     MemberReconciled,
     MemberRemoved,
     MembersReconciled,
@@ -44,6 +45,7 @@ from consumer_groups.types import (
     MemberId,
     MemberInfo,
     PartitionSerial,
+    Poller,
     Subscription,
     TopicId,
     TopicView,
@@ -164,6 +166,7 @@ def member_from_proto(message: pb.MemberSnapshot) -> Member:
         partitions_from_proto(message.target),
         granted_from_proto(message.owned),
         granted_from_proto(message.revoking),
+        poller_from_proto(message.poller) if message.HasField("poller") else None,
     )
 
 
@@ -218,6 +221,22 @@ def member_joined_to_proto(
     message.joined_epoch = value.joined_epoch
     message.joined_at_ms = value.joined_at_ms
     message.replaces = value.replaces
+    return message
+
+
+def member_polled_from_proto(message: pb.MemberPolled, group: GroupName) -> MemberPolled:
+    """The inverse."""
+    return MemberPolled(group, MemberId(message.member_id), poller_from_proto(message.poller))
+
+
+def member_polled_to_proto(
+    value: MemberPolled, message: pb.MemberPolled | None = None
+) -> pb.MemberPolled:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.MemberPolled()
+    message.member_id = value.member_id
+    poller_to_proto(value.poller, message.poller)
     return message
 
 
@@ -289,6 +308,8 @@ def member_to_proto(value: Member, message: pb.MemberSnapshot | None = None) -> 
     message.target.extend(partitions_to_proto(value.target))
     message.owned.extend(granted_to_proto(value.owned))
     message.revoking.extend(granted_to_proto(value.revoking))
+    if value.poller is not None:
+        poller_to_proto(value.poller, message.poller)
     return message
 
 
@@ -386,6 +407,36 @@ def pattern_matches_to_proto(
     return message
 
 
+def poller_from_proto(message: pb.Poller) -> Poller:
+    """The inverse."""
+    return Poller(
+        Subscription(tuple(message.topics), message.pattern),
+        Epoch(message.epoch),
+        Epoch(message.oldest_epoch),
+        message.away,
+        granted_from_proto(message.since),
+        granted_from_proto(message.offered),
+        granted_from_proto(message.taken),
+        granted_from_proto(message.withdrawn),
+    )
+
+
+def poller_to_proto(value: Poller, message: pb.Poller | None = None) -> pb.Poller:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.Poller()
+    message.topics.extend(value.subscription.topics)
+    message.pattern = value.subscription.pattern
+    message.epoch = value.epoch
+    message.oldest_epoch = value.oldest_epoch
+    message.away = value.away
+    message.since.extend(granted_to_proto(value.since))
+    message.offered.extend(granted_to_proto(value.offered))
+    message.taken.extend(granted_to_proto(value.taken))
+    message.withdrawn.extend(granted_to_proto(value.withdrawn))
+    return message
+
+
 def rebalance_from_proto(message: pb.EpochBumped) -> Rebalance:
     """The inverse."""
     return Rebalance(
@@ -416,6 +467,8 @@ def record_from_proto(message: pb.CoordinatorRecord) -> Record | None:
             return group_created_from_proto(message.group_created, GroupName(message.group))
         case "member_joined":
             return member_joined_from_proto(message.member_joined, GroupName(message.group))
+        case "member_polled":
+            return member_polled_from_proto(message.member_polled, GroupName(message.group))
         case "member_removed":
             return member_removed_from_proto(message.member_removed, GroupName(message.group))
         case "epoch_bumped":
@@ -452,6 +505,8 @@ def record_to_proto(
             group_created_to_proto(value, message.group_created)
         case MemberJoined():
             member_joined_to_proto(value, message.member_joined)
+        case MemberPolled():
+            member_polled_to_proto(value, message.member_polled)
         case MemberRemoved():
             member_removed_to_proto(value, message.member_removed)
         case EpochBumped():

@@ -24,17 +24,17 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$consumer_groups/v1/coordinator.proto\x12\x12\x63onsumer_groups.v1\"7\n\x0fTopicPartitions\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x12\n\npartitions\x18\x02 \x03(\r\"H\n\x11GrantedPartitions\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x12\n\npartitions\x18\x03 \x03(\r\"\x88\x01\n\x0eTopicPositions\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x12\n\npartitions\x18\x02 \x03(\r\x12\x0f\n\x07offsets\x18\x03 \x03(\x04\x12\x14\n\x0cleader_terms\x18\x04 \x03(\x04\x12\x10\n\x08metadata\x18\x05 \x03(\t\x12\x17\n\x0f\x63ommitted_at_ms\x18\x06 \x03(\x12\"W\n\x05Topic\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x17\n\x0fpartition_count\x18\x03 \x01(\r\x12\x15\n\ryounger_count\x18\x04 \x01(\r\"4\n\x0ePatternMatches\x12\x0f\n\x07pattern\x18\x01 \x01(\t\x12\x11\n\ttopic_ids\x18\x02 \x03(\x04\"\xc9\x01\n\nMemberInfo\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x0f\n\x07pattern\x18\x03 \x01(\t\x12\x13\n\x0binstance_id\x18\x04 \x01(\t\x12\x11\n\tclient_id\x18\x05 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x06 \x01(\t\x12\x10\n\x08\x61ssignor\x18\x07 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x08 \x01(\r\x12\x1c\n\x14rebalance_timeout_ms\x18\t \x01(\r\"B\n\x0cGroupCreated\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x12\x12\x14\n\x0cyounger_from\x18\x03 \x01(\x04\"|\n\x0cMemberJoined\x12.\n\x06member\x18\x01 \x01(\x0b\x32\x1e.consumer_groups.v1.MemberInfo\x12\x14\n\x0cjoined_epoch\x18\x02 \x01(\x04\x12\x14\n\x0cjoined_at_ms\x18\x03 \x01(\x12\x12\x10\n\x08replaces\x18\x04 \x01(\t\"1\n\rMemberRemoved\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x12\"x\n\x0b\x45pochBumped\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12(\n\x05\x63\x61use\x18\x02 \x01(\x0e\x32\x19.consumer_groups.v1.Cause\x12\r\n\x05\x61t_ms\x18\x03 \x01(\x12\x12\x11\n\tmember_id\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x05 \x01(\t\"\x8a\x01\n\x0eTopicsResolved\x12\x17\n\x0f\x63\x61talog_version\x18\x01 \x01(\x04\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.consumer_groups.v1.Topic\x12\x34\n\x08patterns\x18\x03 \x03(\x0b\x32\".consumer_groups.v1.PatternMatches\"Z\n\x0cMemberTarget\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\x37\n\npartitions\x18\x02 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\"d\n\x0eTargetAssigned\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x10\n\x08\x61ssignor\x18\x02 \x01(\t\x12\x31\n\x07\x63hanges\x18\x03 \x03(\x0b\x32 .consumer_groups.v1.MemberTarget\"\xd8\x01\n\x10MemberReconciled\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x34\n\x07granted\x18\x03 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12\x35\n\x08revoking\x18\x04 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12\x35\n\x08released\x18\x05 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\"J\n\x11MembersReconciled\x12\x35\n\x07\x63hanges\x18\x01 \x03(\x0b\x32$.consumer_groups.v1.MemberReconciled\"K\n\x10PartitionsFenced\x12\x37\n\npartitions\x18\x01 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\"q\n\x10OffsetsCommitted\x12\r\n\x05\x61t_ms\x18\x01 \x01(\x12\x12\x35\n\tpositions\x18\x02 \x03(\x0b\x32\".consumer_groups.v1.TopicPositions\x12\x17\n\x0f\x63\x61talog_version\x18\x03 \x01(\x04\"w\n\x10OffsetsForgotten\x12\x37\n\npartitions\x18\x01 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12*\n\x03why\x18\x02 \x01(\x0e\x32\x1d.consumer_groups.v1.Forgotten\"\x0e\n\x0cGroupDeleted\"\xe5\x05\n\x11\x43oordinatorRecord\x12\r\n\x05group\x18\x01 \x01(\t\x12\x39\n\rgroup_created\x18\x02 \x01(\x0b\x32 .consumer_groups.v1.GroupCreatedH\x00\x12\x39\n\rmember_joined\x18\x03 \x01(\x0b\x32 .consumer_groups.v1.MemberJoinedH\x00\x12;\n\x0emember_removed\x18\x04 \x01(\x0b\x32!.consumer_groups.v1.MemberRemovedH\x00\x12\x37\n\x0c\x65poch_bumped\x18\x05 \x01(\x0b\x32\x1f.consumer_groups.v1.EpochBumpedH\x00\x12=\n\x0ftopics_resolved\x18\x06 \x01(\x0b\x32\".consumer_groups.v1.TopicsResolvedH\x00\x12=\n\x0ftarget_assigned\x18\x07 \x01(\x0b\x32\".consumer_groups.v1.TargetAssignedH\x00\x12\x43\n\x12members_reconciled\x18\x08 \x01(\x0b\x32%.consumer_groups.v1.MembersReconciledH\x00\x12\x41\n\x11partitions_fenced\x18\t \x01(\x0b\x32$.consumer_groups.v1.PartitionsFencedH\x00\x12\x41\n\x11offsets_committed\x18\n \x01(\x0b\x32$.consumer_groups.v1.OffsetsCommittedH\x00\x12\x41\n\x11offsets_forgotten\x18\x0b \x01(\x0b\x32$.consumer_groups.v1.OffsetsForgottenH\x00\x12\x39\n\rgroup_deleted\x18\x0c \x01(\x0b\x32 .consumer_groups.v1.GroupDeletedH\x00\x42\x08\n\x06recordJ\x04\x08\x14\x10\x1e\"\x9d\x02\n\x0eMemberSnapshot\x12,\n\x04info\x18\x01 \x01(\x0b\x32\x1e.consumer_groups.v1.MemberInfo\x12\x14\n\x0cjoined_epoch\x18\x02 \x01(\x04\x12\x14\n\x0cjoined_at_ms\x18\x03 \x01(\x12\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x33\n\x06target\x18\x05 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12\x34\n\x05owned\x18\x06 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\x12\x37\n\x08revoking\x18\x07 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\"\xa3\x03\n\rGroupSnapshot\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x14\n\x0ctarget_epoch\x18\x03 \x01(\x04\x12\x10\n\x08\x61ssignor\x18\x04 \x01(\t\x12\x17\n\x0f\x63\x61talog_version\x18\x05 \x01(\x04\x12)\n\x06topics\x18\x06 \x03(\x0b\x32\x19.consumer_groups.v1.Topic\x12\x34\n\x08patterns\x18\x07 \x03(\x0b\x32\".consumer_groups.v1.PatternMatches\x12\x33\n\x07members\x18\x08 \x03(\x0b\x32\".consumer_groups.v1.MemberSnapshot\x12\x35\n\tpositions\x18\t \x03(\x0b\x32\".consumer_groups.v1.TopicPositions\x12\x33\n\nrebalances\x18\n \x03(\x0b\x32\x1f.consumer_groups.v1.EpochBumped\x12\x16\n\x0e\x65mpty_since_ms\x18\x0b \x01(\x12\x12\x14\n\x0cyounger_from\x18\x0c \x01(\x04J\x04\x08\x0f\x10\x14\"u\n\x13\x43oordinatorSnapshot\x12\x16\n\x0e\x66ormat_version\x18\x01 \x01(\r\x12\x13\n\x0b\x65poch_floor\x18\x02 \x01(\x04\x12\x31\n\x06groups\x18\x03 \x03(\x0b\x32!.consumer_groups.v1.GroupSnapshot*\x8d\x02\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x17\n\x13\x43\x41USE_MEMBER_JOINED\x10\x01\x12\x19\n\x15\x43\x41USE_MEMBER_RETURNED\x10\x02\x12\x1e\n\x1a\x43\x41USE_SUBSCRIPTION_CHANGED\x10\x03\x12\x15\n\x11\x43\x41USE_MEMBER_LEFT\x10\x04\x12\x19\n\x15\x43\x41USE_SESSION_EXPIRED\x10\x05\x12\x1d\n\x19\x43\x41USE_REBALANCE_TIMED_OUT\x10\x06\x12\x15\n\x11\x43\x41USE_NO_PROGRESS\x10\x07\x12\x18\n\x14\x43\x41USE_TOPICS_CHANGED\x10\x08\x12\x17\n\x13\x43\x41USE_OFFSETS_RESET\x10\t*q\n\tForgotten\x12\x19\n\x15\x46ORGOTTEN_UNSPECIFIED\x10\x00\x12\x15\n\x11\x46ORGOTTEN_DELETED\x10\x01\x12\x15\n\x11\x46ORGOTTEN_EXPIRED\x10\x02\x12\x1b\n\x17\x46ORGOTTEN_TOPIC_DELETED\x10\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$consumer_groups/v1/coordinator.proto\x12\x12\x63onsumer_groups.v1\"7\n\x0fTopicPartitions\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x12\n\npartitions\x18\x02 \x03(\r\"H\n\x11GrantedPartitions\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x12\n\npartitions\x18\x03 \x03(\r\"\x88\x01\n\x0eTopicPositions\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x12\n\npartitions\x18\x02 \x03(\r\x12\x0f\n\x07offsets\x18\x03 \x03(\x04\x12\x14\n\x0cleader_terms\x18\x04 \x03(\x04\x12\x10\n\x08metadata\x18\x05 \x03(\t\x12\x17\n\x0f\x63ommitted_at_ms\x18\x06 \x03(\x12\"W\n\x05Topic\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x17\n\x0fpartition_count\x18\x03 \x01(\r\x12\x15\n\ryounger_count\x18\x04 \x01(\r\"4\n\x0ePatternMatches\x12\x0f\n\x07pattern\x18\x01 \x01(\t\x12\x11\n\ttopic_ids\x18\x02 \x03(\x04\"\xc9\x01\n\nMemberInfo\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x0f\n\x07pattern\x18\x03 \x01(\t\x12\x13\n\x0binstance_id\x18\x04 \x01(\t\x12\x11\n\tclient_id\x18\x05 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x06 \x01(\t\x12\x10\n\x08\x61ssignor\x18\x07 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x08 \x01(\r\x12\x1c\n\x14rebalance_timeout_ms\x18\t \x01(\r\"\xba\x02\n\x06Poller\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x14\n\x0coldest_epoch\x18\x04 \x01(\x04\x12\x0c\n\x04\x61way\x18\x05 \x01(\x08\x12\x34\n\x05since\x18\x06 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\x12\x36\n\x07offered\x18\x07 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\x12\x34\n\x05taken\x18\x08 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\x12\x38\n\twithdrawn\x18\t \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\"M\n\x0cMemberPolled\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12*\n\x06poller\x18\x02 \x01(\x0b\x32\x1a.consumer_groups.v1.Poller\"B\n\x0cGroupCreated\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x12\x12\x14\n\x0cyounger_from\x18\x03 \x01(\x04\"|\n\x0cMemberJoined\x12.\n\x06member\x18\x01 \x01(\x0b\x32\x1e.consumer_groups.v1.MemberInfo\x12\x14\n\x0cjoined_epoch\x18\x02 \x01(\x04\x12\x14\n\x0cjoined_at_ms\x18\x03 \x01(\x12\x12\x10\n\x08replaces\x18\x04 \x01(\t\"1\n\rMemberRemoved\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x12\"x\n\x0b\x45pochBumped\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12(\n\x05\x63\x61use\x18\x02 \x01(\x0e\x32\x19.consumer_groups.v1.Cause\x12\r\n\x05\x61t_ms\x18\x03 \x01(\x12\x12\x11\n\tmember_id\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x05 \x01(\t\"\x8a\x01\n\x0eTopicsResolved\x12\x17\n\x0f\x63\x61talog_version\x18\x01 \x01(\x04\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.consumer_groups.v1.Topic\x12\x34\n\x08patterns\x18\x03 \x03(\x0b\x32\".consumer_groups.v1.PatternMatches\"Z\n\x0cMemberTarget\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\x37\n\npartitions\x18\x02 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\"d\n\x0eTargetAssigned\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x10\n\x08\x61ssignor\x18\x02 \x01(\t\x12\x31\n\x07\x63hanges\x18\x03 \x03(\x0b\x32 .consumer_groups.v1.MemberTarget\"\xd8\x01\n\x10MemberReconciled\x12\x11\n\tmember_id\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x34\n\x07granted\x18\x03 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12\x35\n\x08revoking\x18\x04 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12\x35\n\x08released\x18\x05 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\"J\n\x11MembersReconciled\x12\x35\n\x07\x63hanges\x18\x01 \x03(\x0b\x32$.consumer_groups.v1.MemberReconciled\"K\n\x10PartitionsFenced\x12\x37\n\npartitions\x18\x01 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\"q\n\x10OffsetsCommitted\x12\r\n\x05\x61t_ms\x18\x01 \x01(\x12\x12\x35\n\tpositions\x18\x02 \x03(\x0b\x32\".consumer_groups.v1.TopicPositions\x12\x17\n\x0f\x63\x61talog_version\x18\x03 \x01(\x04\"w\n\x10OffsetsForgotten\x12\x37\n\npartitions\x18\x01 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12*\n\x03why\x18\x02 \x01(\x0e\x32\x1d.consumer_groups.v1.Forgotten\"\x0e\n\x0cGroupDeleted\"\xa0\x06\n\x11\x43oordinatorRecord\x12\r\n\x05group\x18\x01 \x01(\t\x12\x39\n\rgroup_created\x18\x02 \x01(\x0b\x32 .consumer_groups.v1.GroupCreatedH\x00\x12\x39\n\rmember_joined\x18\x03 \x01(\x0b\x32 .consumer_groups.v1.MemberJoinedH\x00\x12\x39\n\rmember_polled\x18( \x01(\x0b\x32 .consumer_groups.v1.MemberPolledH\x00\x12;\n\x0emember_removed\x18\x04 \x01(\x0b\x32!.consumer_groups.v1.MemberRemovedH\x00\x12\x37\n\x0c\x65poch_bumped\x18\x05 \x01(\x0b\x32\x1f.consumer_groups.v1.EpochBumpedH\x00\x12=\n\x0ftopics_resolved\x18\x06 \x01(\x0b\x32\".consumer_groups.v1.TopicsResolvedH\x00\x12=\n\x0ftarget_assigned\x18\x07 \x01(\x0b\x32\".consumer_groups.v1.TargetAssignedH\x00\x12\x43\n\x12members_reconciled\x18\x08 \x01(\x0b\x32%.consumer_groups.v1.MembersReconciledH\x00\x12\x41\n\x11partitions_fenced\x18\t \x01(\x0b\x32$.consumer_groups.v1.PartitionsFencedH\x00\x12\x41\n\x11offsets_committed\x18\n \x01(\x0b\x32$.consumer_groups.v1.OffsetsCommittedH\x00\x12\x41\n\x11offsets_forgotten\x18\x0b \x01(\x0b\x32$.consumer_groups.v1.OffsetsForgottenH\x00\x12\x39\n\rgroup_deleted\x18\x0c \x01(\x0b\x32 .consumer_groups.v1.GroupDeletedH\x00\x42\x08\n\x06recordJ\x04\x08\x14\x10\x1e\"\xc9\x02\n\x0eMemberSnapshot\x12,\n\x04info\x18\x01 \x01(\x0b\x32\x1e.consumer_groups.v1.MemberInfo\x12\x14\n\x0cjoined_epoch\x18\x02 \x01(\x04\x12\x14\n\x0cjoined_at_ms\x18\x03 \x01(\x12\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x33\n\x06target\x18\x05 \x03(\x0b\x32#.consumer_groups.v1.TopicPartitions\x12\x34\n\x05owned\x18\x06 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\x12\x37\n\x08revoking\x18\x07 \x03(\x0b\x32%.consumer_groups.v1.GrantedPartitions\x12*\n\x06poller\x18( \x01(\x0b\x32\x1a.consumer_groups.v1.Poller\"\xa3\x03\n\rGroupSnapshot\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x14\n\x0ctarget_epoch\x18\x03 \x01(\x04\x12\x10\n\x08\x61ssignor\x18\x04 \x01(\t\x12\x17\n\x0f\x63\x61talog_version\x18\x05 \x01(\x04\x12)\n\x06topics\x18\x06 \x03(\x0b\x32\x19.consumer_groups.v1.Topic\x12\x34\n\x08patterns\x18\x07 \x03(\x0b\x32\".consumer_groups.v1.PatternMatches\x12\x33\n\x07members\x18\x08 \x03(\x0b\x32\".consumer_groups.v1.MemberSnapshot\x12\x35\n\tpositions\x18\t \x03(\x0b\x32\".consumer_groups.v1.TopicPositions\x12\x33\n\nrebalances\x18\n \x03(\x0b\x32\x1f.consumer_groups.v1.EpochBumped\x12\x16\n\x0e\x65mpty_since_ms\x18\x0b \x01(\x12\x12\x14\n\x0cyounger_from\x18\x0c \x01(\x04J\x04\x08\x0f\x10\x14\"u\n\x13\x43oordinatorSnapshot\x12\x16\n\x0e\x66ormat_version\x18\x01 \x01(\r\x12\x13\n\x0b\x65poch_floor\x18\x02 \x01(\x04\x12\x31\n\x06groups\x18\x03 \x03(\x0b\x32!.consumer_groups.v1.GroupSnapshot*\x8d\x02\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x17\n\x13\x43\x41USE_MEMBER_JOINED\x10\x01\x12\x19\n\x15\x43\x41USE_MEMBER_RETURNED\x10\x02\x12\x1e\n\x1a\x43\x41USE_SUBSCRIPTION_CHANGED\x10\x03\x12\x15\n\x11\x43\x41USE_MEMBER_LEFT\x10\x04\x12\x19\n\x15\x43\x41USE_SESSION_EXPIRED\x10\x05\x12\x1d\n\x19\x43\x41USE_REBALANCE_TIMED_OUT\x10\x06\x12\x15\n\x11\x43\x41USE_NO_PROGRESS\x10\x07\x12\x18\n\x14\x43\x41USE_TOPICS_CHANGED\x10\x08\x12\x17\n\x13\x43\x41USE_OFFSETS_RESET\x10\t*q\n\tForgotten\x12\x19\n\x15\x46ORGOTTEN_UNSPECIFIED\x10\x00\x12\x15\n\x11\x46ORGOTTEN_DELETED\x10\x01\x12\x15\n\x11\x46ORGOTTEN_EXPIRED\x10\x02\x12\x1b\n\x17\x46ORGOTTEN_TOPIC_DELETED\x10\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'consumer_groups.v1.coordinator_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CAUSE']._serialized_start=3577
-  _globals['_CAUSE']._serialized_end=3846
-  _globals['_FORGOTTEN']._serialized_start=3848
-  _globals['_FORGOTTEN']._serialized_end=3961
+  _globals['_CAUSE']._serialized_start=4076
+  _globals['_CAUSE']._serialized_end=4345
+  _globals['_FORGOTTEN']._serialized_start=4347
+  _globals['_FORGOTTEN']._serialized_end=4460
   _globals['_TOPICPARTITIONS']._serialized_start=60
   _globals['_TOPICPARTITIONS']._serialized_end=115
   _globals['_GRANTEDPARTITIONS']._serialized_start=117
@@ -47,38 +47,42 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PATTERNMATCHES']._serialized_end=471
   _globals['_MEMBERINFO']._serialized_start=474
   _globals['_MEMBERINFO']._serialized_end=675
-  _globals['_GROUPCREATED']._serialized_start=677
-  _globals['_GROUPCREATED']._serialized_end=743
-  _globals['_MEMBERJOINED']._serialized_start=745
-  _globals['_MEMBERJOINED']._serialized_end=869
-  _globals['_MEMBERREMOVED']._serialized_start=871
-  _globals['_MEMBERREMOVED']._serialized_end=920
-  _globals['_EPOCHBUMPED']._serialized_start=922
-  _globals['_EPOCHBUMPED']._serialized_end=1042
-  _globals['_TOPICSRESOLVED']._serialized_start=1045
-  _globals['_TOPICSRESOLVED']._serialized_end=1183
-  _globals['_MEMBERTARGET']._serialized_start=1185
-  _globals['_MEMBERTARGET']._serialized_end=1275
-  _globals['_TARGETASSIGNED']._serialized_start=1277
-  _globals['_TARGETASSIGNED']._serialized_end=1377
-  _globals['_MEMBERRECONCILED']._serialized_start=1380
-  _globals['_MEMBERRECONCILED']._serialized_end=1596
-  _globals['_MEMBERSRECONCILED']._serialized_start=1598
-  _globals['_MEMBERSRECONCILED']._serialized_end=1672
-  _globals['_PARTITIONSFENCED']._serialized_start=1674
-  _globals['_PARTITIONSFENCED']._serialized_end=1749
-  _globals['_OFFSETSCOMMITTED']._serialized_start=1751
-  _globals['_OFFSETSCOMMITTED']._serialized_end=1864
-  _globals['_OFFSETSFORGOTTEN']._serialized_start=1866
-  _globals['_OFFSETSFORGOTTEN']._serialized_end=1985
-  _globals['_GROUPDELETED']._serialized_start=1987
-  _globals['_GROUPDELETED']._serialized_end=2001
-  _globals['_COORDINATORRECORD']._serialized_start=2004
-  _globals['_COORDINATORRECORD']._serialized_end=2745
-  _globals['_MEMBERSNAPSHOT']._serialized_start=2748
-  _globals['_MEMBERSNAPSHOT']._serialized_end=3033
-  _globals['_GROUPSNAPSHOT']._serialized_start=3036
-  _globals['_GROUPSNAPSHOT']._serialized_end=3455
-  _globals['_COORDINATORSNAPSHOT']._serialized_start=3457
-  _globals['_COORDINATORSNAPSHOT']._serialized_end=3574
+  _globals['_POLLER']._serialized_start=678
+  _globals['_POLLER']._serialized_end=992
+  _globals['_MEMBERPOLLED']._serialized_start=994
+  _globals['_MEMBERPOLLED']._serialized_end=1071
+  _globals['_GROUPCREATED']._serialized_start=1073
+  _globals['_GROUPCREATED']._serialized_end=1139
+  _globals['_MEMBERJOINED']._serialized_start=1141
+  _globals['_MEMBERJOINED']._serialized_end=1265
+  _globals['_MEMBERREMOVED']._serialized_start=1267
+  _globals['_MEMBERREMOVED']._serialized_end=1316
+  _globals['_EPOCHBUMPED']._serialized_start=1318
+  _globals['_EPOCHBUMPED']._serialized_end=1438
+  _globals['_TOPICSRESOLVED']._serialized_start=1441
+  _globals['_TOPICSRESOLVED']._serialized_end=1579
+  _globals['_MEMBERTARGET']._serialized_start=1581
+  _globals['_MEMBERTARGET']._serialized_end=1671
+  _globals['_TARGETASSIGNED']._serialized_start=1673
+  _globals['_TARGETASSIGNED']._serialized_end=1773
+  _globals['_MEMBERRECONCILED']._serialized_start=1776
+  _globals['_MEMBERRECONCILED']._serialized_end=1992
+  _globals['_MEMBERSRECONCILED']._serialized_start=1994
+  _globals['_MEMBERSRECONCILED']._serialized_end=2068
+  _globals['_PARTITIONSFENCED']._serialized_start=2070
+  _globals['_PARTITIONSFENCED']._serialized_end=2145
+  _globals['_OFFSETSCOMMITTED']._serialized_start=2147
+  _globals['_OFFSETSCOMMITTED']._serialized_end=2260
+  _globals['_OFFSETSFORGOTTEN']._serialized_start=2262
+  _globals['_OFFSETSFORGOTTEN']._serialized_end=2381
+  _globals['_GROUPDELETED']._serialized_start=2383
+  _globals['_GROUPDELETED']._serialized_end=2397
+  _globals['_COORDINATORRECORD']._serialized_start=2400
+  _globals['_COORDINATORRECORD']._serialized_end=3200
+  _globals['_MEMBERSNAPSHOT']._serialized_start=3203
+  _globals['_MEMBERSNAPSHOT']._serialized_end=3532
+  _globals['_GROUPSNAPSHOT']._serialized_start=3535
+  _globals['_GROUPSNAPSHOT']._serialized_end=3954
+  _globals['_COORDINATORSNAPSHOT']._serialized_start=3956
+  _globals['_COORDINATORSNAPSHOT']._serialized_end=4073
 # @@protoc_insertion_point(module_scope)

@@ -116,6 +116,36 @@ class MemberInfo(_message.Message):
     rebalance_timeout_ms: int
     def __init__(self, member_id: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., client_host: _Optional[str] = ..., assignor: _Optional[str] = ..., session_timeout_ms: _Optional[int] = ..., rebalance_timeout_ms: _Optional[int] = ...) -> None: ...
 
+class Poller(_message.Message):
+    __slots__ = ("topics", "pattern", "epoch", "oldest_epoch", "away", "since", "offered", "taken", "withdrawn")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    PATTERN_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    AWAY_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    OFFERED_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    pattern: str
+    epoch: int
+    oldest_epoch: int
+    away: bool
+    since: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
+    offered: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
+    taken: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
+    withdrawn: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., epoch: _Optional[int] = ..., oldest_epoch: _Optional[int] = ..., away: bool = ..., since: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., offered: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., taken: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., withdrawn: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ...) -> None: ...
+
+class MemberPolled(_message.Message):
+    __slots__ = ("member_id", "poller")
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    POLLER_FIELD_NUMBER: _ClassVar[int]
+    member_id: str
+    poller: Poller
+    def __init__(self, member_id: _Optional[str] = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
+
 class GroupCreated(_message.Message):
     __slots__ = ("epoch", "at_ms", "younger_from")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -237,10 +267,11 @@ class GroupDeleted(_message.Message):
     def __init__(self) -> None: ...
 
 class CoordinatorRecord(_message.Message):
-    __slots__ = ("group", "group_created", "member_joined", "member_removed", "epoch_bumped", "topics_resolved", "target_assigned", "members_reconciled", "partitions_fenced", "offsets_committed", "offsets_forgotten", "group_deleted")
+    __slots__ = ("group", "group_created", "member_joined", "member_polled", "member_removed", "epoch_bumped", "topics_resolved", "target_assigned", "members_reconciled", "partitions_fenced", "offsets_committed", "offsets_forgotten", "group_deleted")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     GROUP_CREATED_FIELD_NUMBER: _ClassVar[int]
     MEMBER_JOINED_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_POLLED_FIELD_NUMBER: _ClassVar[int]
     MEMBER_REMOVED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_BUMPED_FIELD_NUMBER: _ClassVar[int]
     TOPICS_RESOLVED_FIELD_NUMBER: _ClassVar[int]
@@ -253,6 +284,7 @@ class CoordinatorRecord(_message.Message):
     group: str
     group_created: GroupCreated
     member_joined: MemberJoined
+    member_polled: MemberPolled
     member_removed: MemberRemoved
     epoch_bumped: EpochBumped
     topics_resolved: TopicsResolved
@@ -262,10 +294,10 @@ class CoordinatorRecord(_message.Message):
     offsets_committed: OffsetsCommitted
     offsets_forgotten: OffsetsForgotten
     group_deleted: GroupDeleted
-    def __init__(self, group: _Optional[str] = ..., group_created: _Optional[_Union[GroupCreated, _Mapping]] = ..., member_joined: _Optional[_Union[MemberJoined, _Mapping]] = ..., member_removed: _Optional[_Union[MemberRemoved, _Mapping]] = ..., epoch_bumped: _Optional[_Union[EpochBumped, _Mapping]] = ..., topics_resolved: _Optional[_Union[TopicsResolved, _Mapping]] = ..., target_assigned: _Optional[_Union[TargetAssigned, _Mapping]] = ..., members_reconciled: _Optional[_Union[MembersReconciled, _Mapping]] = ..., partitions_fenced: _Optional[_Union[PartitionsFenced, _Mapping]] = ..., offsets_committed: _Optional[_Union[OffsetsCommitted, _Mapping]] = ..., offsets_forgotten: _Optional[_Union[OffsetsForgotten, _Mapping]] = ..., group_deleted: _Optional[_Union[GroupDeleted, _Mapping]] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., group_created: _Optional[_Union[GroupCreated, _Mapping]] = ..., member_joined: _Optional[_Union[MemberJoined, _Mapping]] = ..., member_polled: _Optional[_Union[MemberPolled, _Mapping]] = ..., member_removed: _Optional[_Union[MemberRemoved, _Mapping]] = ..., epoch_bumped: _Optional[_Union[EpochBumped, _Mapping]] = ..., topics_resolved: _Optional[_Union[TopicsResolved, _Mapping]] = ..., target_assigned: _Optional[_Union[TargetAssigned, _Mapping]] = ..., members_reconciled: _Optional[_Union[MembersReconciled, _Mapping]] = ..., partitions_fenced: _Optional[_Union[PartitionsFenced, _Mapping]] = ..., offsets_committed: _Optional[_Union[OffsetsCommitted, _Mapping]] = ..., offsets_forgotten: _Optional[_Union[OffsetsForgotten, _Mapping]] = ..., group_deleted: _Optional[_Union[GroupDeleted, _Mapping]] = ...) -> None: ...
 
 class MemberSnapshot(_message.Message):
-    __slots__ = ("info", "joined_epoch", "joined_at_ms", "epoch", "target", "owned", "revoking")
+    __slots__ = ("info", "joined_epoch", "joined_at_ms", "epoch", "target", "owned", "revoking", "poller")
     INFO_FIELD_NUMBER: _ClassVar[int]
     JOINED_EPOCH_FIELD_NUMBER: _ClassVar[int]
     JOINED_AT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -273,6 +305,7 @@ class MemberSnapshot(_message.Message):
     TARGET_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
     REVOKING_FIELD_NUMBER: _ClassVar[int]
+    POLLER_FIELD_NUMBER: _ClassVar[int]
     info: MemberInfo
     joined_epoch: int
     joined_at_ms: int
@@ -280,7 +313,8 @@ class MemberSnapshot(_message.Message):
     target: _containers.RepeatedCompositeFieldContainer[TopicPartitions]
     owned: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
     revoking: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
-    def __init__(self, info: _Optional[_Union[MemberInfo, _Mapping]] = ..., joined_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., target: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., owned: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ...) -> None: ...
+    poller: Poller
+    def __init__(self, info: _Optional[_Union[MemberInfo, _Mapping]] = ..., joined_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., target: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., owned: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
 
 class GroupSnapshot(_message.Message):
     __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from")

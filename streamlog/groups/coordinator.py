@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final, TypeVar, cast
 
 from consumer_groups.commands import (
@@ -18,6 +19,7 @@ from consumer_groups.commands import (
     Join,
     Leave,
     OffsetToCommit,
+    Poll,
     ResetOffsets,
     StoreOffsets,
 )
@@ -26,7 +28,7 @@ from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.errors import GroupError
 from consumer_groups.errors import Reason as GroupReason
 from consumer_groups.records import Record
-from consumer_groups.responses import Changed, MemberAssignment, OffsetsRemoved, Response
+from consumer_groups.responses import Changed, MemberAssignment, OffsetsRemoved, Polled, Response
 from consumer_groups.types import (
     Commit,
     Epoch,
@@ -96,6 +98,15 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             now_ms = self._clock.wall_ms()
             await self._execute(Join(name, info, catalog, now_ms, epoch, holder_connected=held))
         self._refresh_if_changed(name, catalog)
+
+    async def poll(self, command: Poll) -> Polled:
+        """The heartbeat of a member without a stream; it takes no instance id from one with."""
+        lead, name = self.leading(), command.group
+        with lead.joining(name, command.member) as held:
+            response = await self._execute(replace(command, holder_connected=held))
+        lead.polled(name, command.member.member_id)
+        self._refresh_if_changed(name, command.catalog)
+        return cast("Polled", response)
 
     def disconnected(self, session: MemberSession) -> None:
         """The stream ended, for whatever reason."""
@@ -215,7 +226,11 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return await self.read(lambda state: queries.describe(state, name))
 
     def is_connected(self, name: GroupName, member_id: MemberId) -> bool:
-        """The member has a stream here."""
+        """The member has a stream here, or polls."""
+        group = self.state.groups.get(name)
+        member = group.members.get(member_id) if group is not None else None
+        if member is not None and member.poller is not None:
+            return not member.poller.away
         return self._lead is not None and self._lead.is_connected(name, member_id)
 
     def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float]:

@@ -44,13 +44,13 @@ class Groups(Coordinators[GroupCoordinator]):
         )
         super().__init__(topic, cluster, group_host)
         self._settings, self._codec, self._clock = settings, codec, clock
-        self._catalogs = Catalogs(cluster.view)
+        self.catalogs = Catalogs(cluster.view)
         self.counters = GroupCounters()
 
     def make(self, group: ReplicatedGroup) -> GroupCoordinator:
         """See Coordinators."""
         return GroupCoordinator(
-            group, self._codec, self._clock, self._catalogs, self._settings, self.counters
+            group, self._codec, self._clock, self.catalogs, self._settings, self.counters
         )
 
     async def start(self) -> None:
@@ -69,9 +69,9 @@ class Groups(Coordinators[GroupCoordinator]):
             _log.error("group_task_failed", exc_info=error)
 
     async def _follow_topics(self) -> None:
-        catalog = self._catalogs.current()
+        catalog = self.catalogs.current()
         while True:
-            catalog = await self._catalogs.changed(catalog)
+            catalog = await self.catalogs.changed(catalog)
             for coordinator in self.coordinators():
                 coordinator.topics_changed()
 

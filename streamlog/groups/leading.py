@@ -161,6 +161,12 @@ class Leading:
             session.handled_count = handled_count
             self._deadlines.progressed(session.group, session.member_id, now_ms)
 
+    def polled(self, name: GroupName, member_id: MemberId) -> None:
+        """It counts as progress: Kafka's consumers leave by themselves when they make none."""
+        now_ms = self._clock.monotonic_ms()
+        self._deadlines.heard(name, member_id, now_ms)
+        self._deadlines.progressed(name, member_id, now_ms)
+
     def is_connected(self, name: GroupName, member_id: MemberId | None) -> bool:
         """The member has a stream here."""
         return member_id is not None and member_id in self._sessions.get(name, {})

@@ -6,6 +6,7 @@
 | string | int16 length, UTF-8 | unsigned varint of length + 1, UTF-8 |
 | bytes, array | int32 length, content | unsigned varint of length + 1, content |
 | null | length -1 | varint 0 |
+| structure that may be null | int8: -1, or 1 and the structure | the same |
 | end of a structure | | tagged fields: skipped when read, none written |
 
 Invariant: decoding makes at most ELEMENTS_MAX elements and one copy of the bytes; nothing is allocated
@@ -58,9 +59,11 @@ MessageT = TypeVar("MessageT", bound=Message)
 def wire(
     kind: object, default: object, *, since: int = 0, before: int = _NEVER, null_since: int = _NEVER
 ) -> Any:
-    """A field; `kind` is a name of the table, or for an array a list of one name or dataclass. Bytes
+    """A field; `kind` is a name of the table or a dataclass, or for an array a list of one. Bytes
     are in no repr: records and secrets travel in them."""
     metadata = {"kind": kind, "versions": range(since, before), "null_since": null_since}
+    if isinstance(default, type):
+        return field(default_factory=default, metadata=metadata)
     return field(default=default, repr=kind != "bytes", metadata=metadata)
 
 
@@ -160,7 +163,8 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
 
 def _codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
     if isinstance(kind, type):
-        return _structure(kind, version, flexible)
+        structure = _structure(kind, version, flexible)
+        return _or_null(structure) if nullable else structure
     if isinstance(kind, list):
         return _sized(_array(*_codec(kind[0], version, flexible)), _INT32, flexible, nullable)
     if kind == "bytes":
@@ -171,6 +175,17 @@ def _codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _
     form = struct.Struct(">" + _FORMATS[kind])
     pack, unpack, size = form.pack, form.unpack, form.size
     return lambda reader: unpack(reader.take(size))[0], lambda put, value: put(pack(value))
+
+
+def _or_null(structure: _Codec) -> _Codec:
+    read_structure, write_structure = structure
+
+    def write(put: _Put, value: object) -> None:
+        put(b"\xff" if value is None else b"\1")
+        if value is not None:
+            write_structure(put, value)
+
+    return lambda reader: read_structure(reader) if reader.take(1) < b"\x80" else None, write
 
 
 _Content = tuple[Callable[[Reader, int], Any], Callable[[_Put, Any], None]]

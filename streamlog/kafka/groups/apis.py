@@ -9,7 +9,11 @@ from streamlog.kafka.api import AnyApi, Api, Parts
 from streamlog.kafka.codec import Message
 from streamlog.kafka.errors import code_of
 from streamlog.kafka.groups import offset_fetch, offsets
+from streamlog.kafka.groups.consumer_describe import consumer_describe
+from streamlog.kafka.groups.consumer_heartbeat import ConsumerHeartbeats
 from streamlog.kafka.groups.find_coordinator import find_coordinator
+from streamlog.kafka.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from streamlog.kafka.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
 from streamlog.kafka.messages.offset_commit import OffsetCommitRequest
 from streamlog.kafka.messages.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse
@@ -19,7 +23,10 @@ from streamlog.model.errors import StreamlogError
 
 def apis(parts: Parts) -> list[AnyApi]:
     """Of one node."""
+    consumers = ConsumerHeartbeats(parts)
     return [
+        Api(ConsumerGroupHeartbeatRequest, consumers.handle, consumers.refused),
+        Api(ConsumerGroupDescribeRequest, partial(consumer_describe, parts)),
         Api(FindCoordinatorRequest, find_coordinator),
         Api(OffsetCommitRequest, partial(offsets.commit, parts), offsets.commit_refused),
         Api(OffsetFetchRequest, partial(offset_fetch.fetch, parts)),

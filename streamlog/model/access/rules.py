@@ -179,6 +179,8 @@ KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "DescribeGroups": _NATIVE,
     "ListGroups": _NATIVE,
     "DeleteGroups": _NATIVE,
+    "ConsumerGroupHeartbeat": Rule(_MEMBER.needs, each=_topic(_READ)),
+    "ConsumerGroupDescribe": Rule(each=_group(_DESCRIBE)),
     "Metadata": Rule(each=_topic(_DESCRIBE)),
     "DescribeCluster": _ANY_USER,
     "CreateTopics": _NATIVE,

@@ -272,6 +272,12 @@ class NodeConfig:
         "How long the committed offsets of a consumer group without members are kept.",
         live=True,
     )
+    groups_consumer_session_timeout_ms: int = setting(
+        IntegerSetting(45_000, 1_000, 1_800_000),
+        "Session timeout of Kafka's consumers with group.protocol=consumer; all others choose"
+        " their own.",
+        live=True,
+    )
     groups_no_progress_ms: int = setting(
         IntegerSetting(0, 0, 86_400_000),
         "Members that own partitions, are alive and handle nothing for so long are expired by"

@@ -1,0 +1,161 @@
+"""Members that poll, as Kafka's consumers do (KIP-848). The group treats them as any other.
+
+Such a member acknowledges nothing by name: it reports the last assignment that it has finished taking
+over. A partition is missing there both before it is taken and after it is given up. So the coordinator
+follows each partition that it tells of:
+
+| from | to | when |
+|---|---|---|
+| - | offered | it is granted, and nothing is withdrawn: clients know topics by name, which may be reused |
+| offered | taken | it is reported |
+| taken | offered | it is not reported: the client has lost sight of the topic |
+| taken | withdrawn | it is revoked, or was fenced |
+| withdrawn | - | it is not reported |
+| any | withdrawn | the member joins again; to show the new epoch is report enough then |
+
+Every change makes a new epoch, and a report counts for a partition only from the epoch of its last change.
+
+Invariant: all that the member may be reading is offered, taken or withdrawn. Only other partitions are
+acknowledged for it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from consumer_groups.commands import AcknowledgeRevocation, Join, Poll
+from consumer_groups.coordinator import membership
+from consumer_groups.coordinator.draft import known_member
+from consumer_groups.coordinator.replay import replay_all
+from consumer_groups.coordinator.state import CoordinatorState, Group, Member
+from consumer_groups.errors import GroupError, Reason
+from consumer_groups.records import MemberPolled, Record
+from consumer_groups.responses import Polled
+from consumer_groups.types import NO_EPOCH, Epoch, Poller
+
+_NEXT = Epoch(-1)
+"""Stands for the new epoch until the decision knows it."""
+
+
+def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
+    """See Poll. Raises as Join; after STALE_MEMBER_EPOCH the member drops all, and joins again."""
+    name, member_id = command.group, command.member.member_id
+    before = _known(state, command)
+    join = Join(
+        name,
+        command.member,
+        command.catalog,
+        command.now_ms,
+        holder_connected=command.holder_connected,
+        polls=True,
+    )
+    records, _ = membership.join(state, join)
+    state = replay_all(state, records)
+    member = state.groups[name].members[member_id]
+    poller = _reported(before, command)
+    if released := tuple(p for p in member.revoking if not poller.may_read(p)):
+        acknowledgement = AcknowledgeRevocation(name, member_id, member.epoch, released)
+        more, _ = membership.acknowledge(state, acknowledgement)
+        state, records = replay_all(state, more), records + more
+    group = state.groups[name]
+    member = group.members[member_id]
+    if not poller.away:
+        _check_offers(group, member, poller)
+        poller = _advanced(member, poller)
+    if records or poller != before:
+        poller = _at(poller, Epoch(group.epoch + 1), command.member_epoch)
+        records.append(MemberPolled(name, member_id, poller))
+    settled = member.stable and not poller.offered and not poller.withdrawn
+    assigned = tuple(sorted((*poller.offered, *poller.taken)))
+    return records, Polled(poller.epoch, assigned, settled, len(group.members))
+
+
+def _known(state: CoordinatorState, command: Poll) -> Poller:
+    name, member_id, epoch = command.group, command.member.member_id, command.member_epoch
+    group = state.groups.get(name)
+    if epoch == NO_EPOCH and not command.away and (group is None or member_id not in group.members):
+        return Poller()
+    poller = known_member(state, name, member_id).poller
+    if poller is None:
+        raise GroupError(
+            Reason.INVALID_REQUEST,
+            f"member id {member_id} of group {name} is that of a native consumer: choose another",
+        )
+    if epoch != NO_EPOCH and not poller.oldest_epoch <= epoch <= poller.epoch:
+        raise GroupError(
+            Reason.STALE_MEMBER_EPOCH,
+            f"epoch {epoch} of member {member_id} of group {name} is out of range:"
+            f" {poller.oldest_epoch} to {poller.epoch}; it must join again",
+        )
+    if command.completed_at not in (NO_EPOCH, poller.epoch):
+        raise GroupError(
+            Reason.STALE_CATALOG,
+            f"another heartbeat of member {member_id} of group {name} came between: send it again",
+        )
+    return poller
+
+
+def _reported(poller: Poller, command: Poll) -> Poller:
+    """After what the member says."""
+    epoch, owned = command.member_epoch, command.owned
+    if command.away:
+        return poller if poller.away else Poller(poller.subscription, away=True)
+    if epoch == NO_EPOCH:
+        # This may be a late copy of an earlier request, and the member be reading.
+        told = (*poller.offered, *poller.taken, *poller.withdrawn)
+        return Poller(command.subscription, withdrawn=dict.fromkeys(told, _NEXT))
+    offered, taken, since = dict(poller.offered), dict(poller.taken), dict(poller.since)
+    if owned is not None:
+        for partition, changed in poller.offered.items():
+            if changed <= epoch and partition in owned:
+                del offered[partition]
+                taken[partition] = _NEXT
+        for partition, changed in poller.taken.items():
+            if changed <= epoch and partition not in owned:
+                del taken[partition]
+                offered[partition] = _NEXT
+        for partition, changed in poller.withdrawn.items():
+            if changed <= epoch and partition not in owned:
+                since.pop(partition, None)
+    return replace(
+        poller,
+        subscription=command.subscription,
+        since=since,
+        offered=offered,
+        taken=taken,
+        withdrawn={p: changed for p, changed in poller.withdrawn.items() if p in since},
+    )
+
+
+def _check_offers(group: Group, member: Member, poller: Poller) -> None:
+    """A client may never report a partition of a topic that it no longer looks up."""
+    names = set(member.info.subscription.topics)
+    for partition in poller.offered:
+        view = group.topics.get(partition.topic_id)
+        if view is None or view.name not in names:
+            raise GroupError(
+                Reason.STALE_MEMBER_EPOCH,
+                f"member {member.info.member_id} of group {group.name} lost topic"
+                f" {partition.topic_id} while it was taking it over: it must join again",
+            )
+
+
+def _advanced(member: Member, poller: Poller) -> Poller:
+    """One step towards what the member owns."""
+    owned = member.owned
+    lost = {p: _NEXT for p in poller.taken if p not in owned or owned[p] > poller.since[p]}
+    if lost or poller.withdrawn:
+        taken = {p: changed for p, changed in poller.taken.items() if p not in lost}
+        return replace(poller, taken=taken, withdrawn={**poller.withdrawn, **lost})
+    new = {p: _NEXT for p in owned if p not in poller.since}
+    return replace(poller, offered={**poller.offered, **new}, since={**poller.since, **new})
+
+
+def _at(poller: Poller, epoch: Epoch, shown: Epoch) -> Poller:
+    """At its new epoch. Who has joined again or gone away has none of its earlier ones."""
+    since, offered, taken, withdrawn = (
+        {p: epoch if changed == _NEXT else changed for p, changed in each.items()}
+        for each in (poller.since, poller.offered, poller.taken, poller.withdrawn)
+    )
+    oldest = shown or epoch
+    return Poller(poller.subscription, epoch, oldest, poller.away, since, offered, taken, withdrawn)

@@ -120,6 +120,11 @@ expires. When it is back it has a new member id: it takes its predecessor's targ
 new epoch, in one decision in which nobody else is asked to move. While the predecessor is connected
 the newcomer is refused (INSTANCE_ID_IN_USE).
 
+## Classic groups
+
+Members of Kafka's classic protocol assign partitions themselves: see `coordinator.classic`. They share
+groups, committed offsets and timers with the rest. A group has classic members or others, never both.
+
 ## Transactions
 
 Offsets that belong to a transaction are to be pending: records that name producer id, epoch and

@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 from consumer_groups.types import (
     NO_EPOCH,
+    ClassicAssignment,
+    ClassicCaller,
     CommittedOffset,
     Epoch,
     GroupName,
@@ -189,6 +191,54 @@ class DeleteGroup:
     group: GroupName
 
 
+@dataclass(frozen=True, slots=True)
+class ClassicJoin:
+    """A member of a classic group is ready for the next generation, or has missed that it began."""
+
+    group: GroupName
+    member: MemberInfo
+    protocol_type: str
+    protocols: tuple[str, ...]
+    """The preferred one first."""
+    metadata: tuple[bytes, ...]
+    """For each of them."""
+    catalog: TopicCatalog
+    now_ms: int
+    is_new: bool
+    """Its member id was never used; else the group must know it."""
+    reason: str = ""
+    """For people."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClassicSync:
+    """Only the leader's assignments count, once in a generation."""
+
+    caller: ClassicCaller
+    assignments: tuple[ClassicAssignment, ...]
+    protocol_type: str = ""
+    protocol: str = ""
+    """Both as the member understood them; empty: not told."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClassicLeave:
+    """An operator may name a static member by its instance id alone."""
+
+    caller: ClassicCaller
+    now_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class ClassicCommit:
+    """A member of the newest generation commits, for any partitions."""
+
+    caller: ClassicCaller
+    offsets: tuple[OffsetToCommit, ...]
+    catalog: TopicCatalog
+    now_ms: int
+
+
 Command = (
     Join
     | Poll
@@ -202,4 +252,8 @@ Command = (
     | DeleteOffsets
     | ExpireOffsets
     | DeleteGroup
+    | ClassicJoin
+    | ClassicSync
+    | ClassicLeave
+    | ClassicCommit
 )

@@ -9,6 +9,7 @@ alarm. There is no clock here, and nothing runs by itself.
 |---|---|---|
 | session | when the member was last heard of | ExpireMember, SESSION |
 | revocation, one a partition | when the member was asked to give it up | ExpireMember, REBALANCE |
+| awaited, in a classic group | when it had to join, or to assign | ExpireMember, REBALANCE |
 | progress, only where the operator wants it | when the member last handled anything | ExpireMember, NO_PROGRESS |
 | partition without an owner | when it was first seen so | an alarm |
 
@@ -52,6 +53,8 @@ class _Watched:
     progressed_ms: float
     asked_ms: dict[TopicPartition, float]
     """Since when it is asked to give these up."""
+    awaited_ms: float
+    """Since when its classic group awaits it, if it does."""
     named_ms: float = float("-inf")
     """When it was last said to be due."""
     scheduled_ms: float = float("inf")
@@ -61,8 +64,8 @@ class _Watched:
         """Its first deadline, and which one that is."""
         info = self.member.info
         first = (self.heard_ms + info.session_timeout_ms, ExpiryCause.SESSION)
-        if self.asked_ms:
-            asked = min(self.asked_ms.values()) + info.rebalance_timeout_ms
+        if self.asked_ms or self.member.awaited:
+            asked = min(self.asked_ms.values(), default=self.awaited_ms) + info.rebalance_timeout_ms
             first = min(first, (asked, ExpiryCause.REBALANCE), key=lambda each: each[0])
         if no_progress_ms is not None and self.member.owned:
             stuck = self.progressed_ms + no_progress_ms
@@ -203,10 +206,12 @@ class Deadlines:
             watched = self._members.get(key)
             if watched is None:
                 asked_ms = dict.fromkeys(member.revoking, now_ms)
-                watched = self._members[key] = _Watched(member, now_ms, now_ms, asked_ms)
+                watched = self._members[key] = _Watched(member, now_ms, now_ms, asked_ms, now_ms)
             else:
                 if not watched.member.owned:
                     watched.progressed_ms = now_ms
+                if not watched.member.awaited or watched.member.epoch != member.epoch:
+                    watched.awaited_ms = now_ms
                 # At another epoch it has given up all it was asked for before.
                 known = watched.asked_ms if watched.member.epoch == member.epoch else {}
                 watched.asked_ms = {p: known.get(p, now_ms) for p in member.revoking}

@@ -32,6 +32,8 @@ class Reason(Enum):
     """This coordinator's view of the topics is older than the group's."""
     INSTANCE_ID_IN_USE = ("INSTANCE_ID_IN_USE", True)
     """Another member with this instance id is connected."""
+    INCONSISTENT_GROUP_PROTOCOL = ("INCONSISTENT_GROUP_PROTOCOL", False)
+    REBALANCE_IN_PROGRESS = ("REBALANCE_IN_PROGRESS", False)
     GROUP_FULL = ("GROUP_FULL", True)
     GROUP_NOT_EMPTY = ("GROUP_NOT_EMPTY", True)
     GROUP_SUBSCRIBED = ("GROUP_SUBSCRIBED", True)

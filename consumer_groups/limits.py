@@ -9,6 +9,11 @@ GROUPS_MAX: Final = 10_000
 COMMITS_MAX: Final = 500_000
 """Committed offsets of all groups of one coordinator."""
 MEMBERS_PER_GROUP_MAX: Final = 1_000
+PROTOCOLS_PER_MEMBER_MAX: Final = 16
+CLASSIC_BYTES_PER_GROUP_MAX: Final = 8 << 20
+"""Metadata and assignments of a classic group's members."""
+CLASSIC_BYTES_MAX: Final = 32 << 20
+"""The same, of all groups of one coordinator."""
 TOPICS_PER_SUBSCRIPTION_MAX: Final = 1_000
 TOPICS_PER_GROUP_MAX: Final = 5_000
 PATTERNS_PER_GROUP_MAX: Final = 16

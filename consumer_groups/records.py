@@ -13,6 +13,7 @@ from consumer_groups.commands import OffsetToCommit
 from consumer_groups.types import (
     NO_SERIAL,
     NOBODY,
+    ClassicAssignment,
     Epoch,
     GroupName,
     MemberId,
@@ -202,6 +203,41 @@ class GroupDeleted:
     group: GroupName
 
 
+@dataclass(frozen=True, slots=True)
+class RebalanceBegan:
+    """The group is classic, has no leader, and awaits all its members."""
+
+    group: GroupName
+    protocol_type: str
+
+
+@dataclass(frozen=True, slots=True)
+class ProtocolsOffered:
+    """A classic member has joined with these, and is not awaited any more."""
+
+    group: GroupName
+    member_id: MemberId
+    protocols: tuple[str, ...]
+    metadata: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GenerationBegan:
+    """All members of a classic group have its epoch, and their leader is awaited."""
+
+    group: GroupName
+    protocol: str
+    leader: MemberId
+
+
+@dataclass(frozen=True, slots=True)
+class AssignmentsSent:
+    """By the leader of a classic group; members that are not named have nothing."""
+
+    group: GroupName
+    assignments: tuple[ClassicAssignment, ...]
+
+
 Record = (
     GroupCreated
     | MemberJoined
@@ -215,4 +251,8 @@ Record = (
     | OffsetsCommitted
     | OffsetsForgotten
     | GroupDeleted
+    | RebalanceBegan
+    | ProtocolsOffered
+    | GenerationBegan
+    | AssignmentsSent
 )

@@ -53,6 +53,24 @@ class Commit(NamedTuple):
     committed_at_ms: int
 
 
+class ClassicCaller(NamedTuple):
+    """Who a member of a classic group says it is."""
+
+    group: GroupName
+    member_id: MemberId
+    instance_id: InstanceId = InstanceId("")
+    generation: Epoch = NO_EPOCH
+
+
+class ClassicAssignment(NamedTuple):
+    """What the leader of a classic group gives a member."""
+
+    member_id: MemberId
+    assignment: bytes = b""
+    assigned: tuple[TopicPartition, ...] = ()
+    """What the bytes say, if they are a consumer's; ascending. Only for operators."""
+
+
 @dataclass(frozen=True, slots=True)
 class TopicView:
     """What a group needs to know of a topic."""

@@ -9,10 +9,12 @@ from typing import Final
 
 from consumer_groups.assignors import check_assignor
 from consumer_groups.commands import OffsetToCommit
+from consumer_groups.coordinator.state import Group
 from consumer_groups.errors import GroupError, Reason
 from consumer_groups.limits import (
     CLIENT_CHARACTERS_MAX,
     MEMBER_ID_CHARACTERS_MAX,
+    MEMBERS_PER_GROUP_MAX,
     METADATA_BYTES_MAX,
     METADATA_BYTES_PER_REQUEST_MAX,
     NAME_CHARACTERS_MAX,
@@ -61,13 +63,8 @@ def check_member(info: MemberInfo, *, polls: bool = False) -> None:
                 f" printable text of at most {CLIENT_CHARACTERS_MAX} characters",
                 {"value": ascii(text[:CLIENT_CHARACTERS_MAX])},
             )
-    _check_range(
-        "session_timeout_ms",
-        info.session_timeout_ms,
-        SESSION_TIMEOUT_MS_MIN,
-        SESSION_TIMEOUT_MS_MAX,
-    )
-    _check_range(
+    check_session_timeout(info)
+    check_range(
         "rebalance_timeout_ms",
         info.rebalance_timeout_ms,
         REBALANCE_TIMEOUT_MS_MIN,
@@ -92,6 +89,27 @@ def check_member(info: MemberInfo, *, polls: bool = False) -> None:
         )
 
 
+def check_session_timeout(info: MemberInfo) -> None:
+    """Raises INVALID_REQUEST."""
+    check_range(
+        "session_timeout_ms",
+        info.session_timeout_ms,
+        SESSION_TIMEOUT_MS_MIN,
+        SESSION_TIMEOUT_MS_MAX,
+    )
+
+
+def check_room_for_member(group: Group) -> None:
+    """Raises GROUP_FULL."""
+    if len(group.members) >= MEMBERS_PER_GROUP_MAX:
+        raise GroupError(
+            Reason.GROUP_FULL,
+            f"group {group.name} has {len(group.members)} members: 1 to {MEMBERS_PER_GROUP_MAX}"
+            " are allowed",
+            {"value": str(len(group.members)), "maximum": str(MEMBERS_PER_GROUP_MAX)},
+        )
+
+
 def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, ...]:
     """By partition, ascending. Raises INVALID_REQUEST, TOO_MANY_PARTITIONS, OFFSET_OUT_OF_RANGE,
     METADATA_TOO_LARGE."""
@@ -107,7 +125,7 @@ def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, 
                 (partition,),
             )
         if not 0 <= leader_term <= POSITION_MAX:
-            _check_range("leader_term", leader_term, 0, POSITION_MAX)
+            check_range("leader_term", leader_term, 0, POSITION_MAX)
         if metadata:
             size = len(metadata.encode())
             metadata_bytes += size
@@ -183,7 +201,8 @@ def _not_a_name(what: str, text: str, longest: int) -> GroupError:
     )
 
 
-def _check_range(what: str, value: int, least: int, most: int) -> None:
+def check_range(what: str, value: int, least: int, most: int) -> None:
+    """Raises INVALID_REQUEST."""
     if not least <= value <= most:
         raise GroupError(
             Reason.INVALID_REQUEST,

@@ -78,6 +78,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
         Groups.of(groups),
         Epoch(message.epoch_floor),
         sum(group.commit_count for group in groups),
+        sum(group.classic_bytes for group in groups),
     )
 
 

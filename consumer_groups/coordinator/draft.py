@@ -257,11 +257,13 @@ def known_group(state: CoordinatorState, name: GroupName) -> Group:
     return group
 
 
-def known_member(state: CoordinatorState, name: GroupName, member_id: MemberId) -> Member:
-    """Raises UNKNOWN_MEMBER, also when the group is unknown."""
+def known_member(
+    state: CoordinatorState, name: GroupName, member_id: MemberId, *, classic: bool = False
+) -> Member:
+    """Raises UNKNOWN_MEMBER, also when the group is unknown or of the other kind."""
     group = state.groups.get(name)
     member = group.members.get(member_id) if group is not None else None
-    if member is None:
+    if member is None or bool(member.protocols) != classic:
         who = ascii(member_id[:MEMBER_ID_CHARACTERS_MAX])
         where = ascii(name[:NAME_CHARACTERS_MAX])
         raise GroupError(

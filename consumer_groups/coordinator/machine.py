@@ -12,6 +12,7 @@
 | ResetOffsets | PartitionsFenced, OffsetsCommitted, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | DeleteOffsets, ExpireOffsets | OffsetsForgotten, GroupDeleted | UNKNOWN_GROUP, GROUP_SUBSCRIBED |
 | DeleteGroup | GroupDeleted | UNKNOWN_GROUP, GROUP_NOT_EMPTY |
+| ClassicJoin, ClassicSync, ClassicLeave, ClassicCommit | RebalanceBegan, ProtocolsOffered, GenerationBegan, AssignmentsSent, and some of the above | see `classic` |
 
 The records of one decision belong together: the caller appends them as one entry.
 A command that would change nothing leads to no record.
@@ -26,6 +27,10 @@ from typing import assert_never
 
 from consumer_groups.commands import (
     AcknowledgeRevocation,
+    ClassicCommit,
+    ClassicJoin,
+    ClassicLeave,
+    ClassicSync,
     Command,
     CommitOffsets,
     DeleteGroup,
@@ -39,7 +44,7 @@ from consumer_groups.commands import (
     StoreOffsets,
     TopicsChanged,
 )
-from consumer_groups.coordinator import codec, membership, offsets, polling
+from consumer_groups.coordinator import classic, codec, membership, offsets, polling
 from consumer_groups.coordinator.replay import replay
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
@@ -118,5 +123,13 @@ def _decided(state: CoordinatorState, command: Command) -> tuple[list[Record], R
             return offsets.expire_offsets(state, command)
         case DeleteGroup():
             return offsets.delete_group(state, command)
+        case ClassicJoin():
+            return classic.join(state, command)
+        case ClassicSync():
+            return classic.sync(state, command)
+        case ClassicLeave():
+            return classic.leave(state, command)
+        case ClassicCommit():
+            return offsets.commit_classic(state, command)
         case _:
             assert_never(command)

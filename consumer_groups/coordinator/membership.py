@@ -10,7 +10,8 @@ from consumer_groups.commands import (
     Leave,
     TopicsChanged,
 )
-from consumer_groups.coordinator.checks import check_group_name, check_member
+from consumer_groups.coordinator import classic
+from consumer_groups.coordinator.checks import check_group_name, check_member, check_room_for_member
 from consumer_groups.coordinator.draft import Draft, assignment_of, check_epoch, known_member
 from consumer_groups.coordinator.state import CoordinatorState, Member
 from consumer_groups.coordinator.topics import (
@@ -20,7 +21,6 @@ from consumer_groups.coordinator.topics import (
     take_catalog,
 )
 from consumer_groups.errors import GroupError, Reason
-from consumer_groups.limits import MEMBERS_PER_GROUP_MAX
 from consumer_groups.records import (
     Cause,
     MemberJoined,
@@ -42,10 +42,16 @@ _EXPIRED = {
 def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
     """See Join. Raises INVALID_GROUP_NAME, INVALID_REQUEST, INVALID_PATTERN, UNKNOWN_ASSIGNOR,
     UNKNOWN_MEMBER, UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE,
-    GROUP_FULL, TOO_MANY_*."""
+    INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL, TOO_MANY_*."""
     check_group_name(command.group)
     check_member(command.member, polls=command.polls)
     group = state.groups.get(command.group)
+    if group is not None and group.protocol_type and group.members:
+        raise GroupError(
+            Reason.INCONSISTENT_GROUP_PROTOCOL,
+            f"group {group.name} has members of Kafka's classic protocol, which no others can"
+            " join: stop them first, or use another group",
+        )
     member_id = command.member.member_id
     if command.member_epoch != NO_EPOCH:
         known_member(state, command.group, member_id)
@@ -101,13 +107,7 @@ def _replaced(draft: Draft, command: Join) -> Member | None:
                 {"instance_id": instance_id, "member_id": holder},
             )
         return group.members[holder]
-    if len(group.members) >= MEMBERS_PER_GROUP_MAX:
-        raise GroupError(
-            Reason.GROUP_FULL,
-            f"group {group.name} has {len(group.members)} members: 1 to {MEMBERS_PER_GROUP_MAX}"
-            " are allowed",
-            {"value": str(len(group.members)), "maximum": str(MEMBERS_PER_GROUP_MAX)},
-        )
+    check_room_for_member(group)
     return None
 
 
@@ -180,9 +180,9 @@ def expire(state: CoordinatorState, command: ExpireMember) -> tuple[list[Record]
     if group is None or member is None:
         return [], Expired(False, Changed(command.group, NO_EPOCH))
     if command.cause is ExpiryCause.REBALANCE:
-        due = bool(member.revoking) and command.member_epoch == member.epoch
+        due = bool(member.revoking or member.awaited) and command.member_epoch == member.epoch
     else:
-        due = command.member_epoch >= member.joined_epoch
+        due = command.member_epoch >= member.joined_epoch or bool(group.protocol_type)
     draft = Draft(group)
     if not due:
         return [], Expired(False, draft.changed(), member.epoch)
@@ -194,7 +194,7 @@ def topics_changed(state: CoordinatorState, command: TopicsChanged) -> tuple[lis
     """See TopicsChanged. Raises UNKNOWN_GROUP, STALE_CATALOG, TOO_MANY_*."""
     draft = Draft.of_existing(state, command.group)
     before = draft.group.topics
-    if take_catalog(draft, command.catalog):
+    if take_catalog(draft, command.catalog) and not draft.group.protocol_type:
         after = draft.group.topics
         names = [
             view.name
@@ -211,6 +211,9 @@ def topics_changed(state: CoordinatorState, command: TopicsChanged) -> tuple[lis
 
 def _remove(draft: Draft, member: Member, cause: Cause, now_ms: int) -> None:
     info = member.info
+    if draft.group.protocol_type:
+        classic.remove(draft, info, cause, now_ms)
+        return
     draft.emit(MemberRemoved(draft.group.name, info.member_id, now_ms))
     draft.bump(cause, now_ms, info.member_id, info.instance_id or info.client_id)
     narrow(draft)

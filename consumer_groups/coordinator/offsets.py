@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consumer_groups.commands import (
+    ClassicCommit,
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
@@ -20,6 +21,8 @@ from consumer_groups.coordinator.checks import (
     checked_offsets,
     list_of,
 )
+from consumer_groups.coordinator.classic import ClassicPhase, classic_phase
+from consumer_groups.coordinator.classic_checks import in_generation, rebalancing
 from consumer_groups.coordinator.draft import Draft, check_epoch, known_group, known_member
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
 from consumer_groups.coordinator.topics import check_catalog, take_catalog
@@ -90,6 +93,23 @@ def _fenced(
     )
 
 
+def commit_classic(
+    state: CoordinatorState, command: ClassicCommit
+) -> tuple[list[Record], OffsetsStored]:
+    """See ClassicCommit. It counts while members are joining: they commit what they give up.
+
+    Raises as `in_generation`, REBALANCE_IN_PROGRESS, and what `store` raises for bad offsets.
+    """
+    offsets, group = checked_offsets(command.offsets), in_generation(state, command.caller)
+    if classic_phase(group) is ClassicPhase.SYNCING:
+        raise rebalancing(group)
+    check_catalog(group, command.catalog)
+    check_in_catalog([p for p, *_ in offsets], command.catalog)
+    _check_room(state, group, offsets)
+    record = OffsetsCommitted(group.name, command.now_ms, offsets, command.catalog.version)
+    return [record], OffsetsStored(group.name, len(offsets))
+
+
 def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record], OffsetsStored]:
     """See StoreOffsets. Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG,
     INVALID_GROUP_NAME, and what `commit` raises for bad offsets."""
@@ -109,7 +129,8 @@ def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record],
 
     A partition that is owned is fenced: its owner loses it and regains it under a new epoch, at
     the new offset, in the same decision (or as soon as it has acknowledged other revocations).
-    A commit that is on its way is refused by its epoch.
+    A commit that is on its way is refused by its epoch. Classic members can not be fenced so:
+    with them it raises GROUP_NOT_EMPTY.
 
     Raises UNKNOWN_GROUP, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, and what `commit`
     raises for bad offsets.
@@ -117,6 +138,8 @@ def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record],
     offsets = checked_offsets(command.offsets)
     partitions = [p for p, *_ in offsets]
     draft = Draft.of_existing(state, command.group)
+    if draft.group.protocol_type:
+        _check_empty(draft.group)
     check_catalog(draft.group, command.catalog)
     check_in_catalog(partitions, command.catalog)
     _check_room(state, draft.group, offsets)
@@ -141,11 +164,13 @@ def delete_offsets(
     state: CoordinatorState, command: DeleteOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
     """See DeleteOffsets. Raises UNKNOWN_GROUP, GROUP_SUBSCRIBED, INVALID_REQUEST,
-    TOO_MANY_PARTITIONS."""
+    TOO_MANY_PARTITIONS; GROUP_NOT_EMPTY when it is not known what a classic member reads."""
     partitions = sorted(command.partitions)
     check_partitions(partitions)
     draft = Draft.of_existing(state, command.group)
     group = draft.group
+    if group.protocol_type and not all(m.info.subscription.topics for m in group.members.values()):
+        _check_empty(group)
     in_use = tuple(p for p in partitions if p.topic_id in group.topics or p in group.owners)
     if in_use:
         raise GroupError(

@@ -39,7 +39,7 @@ class MemberPhase(Enum):
     STABLE = 1
     """It owns its target."""
     REVOKING = 2
-    """It has something to give up, and is given nothing meanwhile."""
+    """It has something to give up, and is given nothing meanwhile; or its classic group awaits it."""
     WAITING = 3
     """Others have yet to give up what it shall own."""
 
@@ -93,6 +93,7 @@ class GroupDescription:
     rebalances: tuple[Rebalance, ...]
     """The newest last."""
     empty_since_ms: int
+    protocol_type: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +106,7 @@ class GroupListing:
     epoch: Epoch
     assignor: str
     commits: int
+    protocol_type: str = ""
 
 
 def heartbeat(
@@ -164,7 +166,7 @@ def due_from_start(
 
 def phase_of(member: Member) -> MemberPhase:
     """See MemberPhase."""
-    if member.revoking:
+    if member.revoking or member.awaited:
         return MemberPhase.REVOKING
     return MemberPhase.STABLE if member.stable else MemberPhase.WAITING
 
@@ -179,7 +181,9 @@ def group_phase(group: Group) -> GroupPhase:
 
 def unowned(group: Group) -> tuple[TopicPartition, ...]:
     """Partitions that somebody subscribes to and nobody owns. For longer than the rebalance
-    timeouts allow, that is an alarm."""
+    timeouts allow, that is an alarm. A classic group's assignor may leave out what it likes."""
+    if group.protocol_type:
+        return ()
     owned = sum(p.topic_id in group.topics for p in group.owners)
     if owned == sum(view.partition_count for view in group.topics.values()):
         return ()
@@ -201,6 +205,7 @@ def list_groups(state: CoordinatorState) -> tuple[GroupListing, ...]:
             group.epoch,
             group.assignor,
             group.commit_count,
+            group.protocol_type,
         )
         for name, group in sorted(state.groups.items())
     )
@@ -221,7 +226,8 @@ def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
                 phase_of(member),
                 member.epoch,
                 member.joined_at_ms,
-                tuple(sorted(member.owned)),
+                tuple(sorted(member.owned))
+                or tuple(p for p in member.assigned if p.topic_id in group.topics),
                 tuple(sorted(member.revoking)),
                 member.target,
                 tuple(t for t in member.info.subscription.topics if t not in names),
@@ -233,6 +239,7 @@ def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
         unowned(group),
         group.rebalances,
         group.empty_since_ms,
+        group.protocol_type,
     )
 
 

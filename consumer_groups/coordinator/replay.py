@@ -13,7 +13,9 @@ from typing import assert_never
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member, Rebalance
 from consumer_groups.limits import RECENT_REBALANCES_MAX
 from consumer_groups.records import (
+    AssignmentsSent,
     EpochBumped,
+    GenerationBegan,
     GroupCreated,
     GroupDeleted,
     MemberJoined,
@@ -23,11 +25,15 @@ from consumer_groups.records import (
     OffsetsCommitted,
     OffsetsForgotten,
     PartitionsFenced,
+    ProtocolsOffered,
+    RebalanceBegan,
     Record,
     TargetAssigned,
     TopicsResolved,
 )
 from consumer_groups.types import (
+    NOBODY,
+    ClassicAssignment,
     Commit,
     Epoch,
     GroupName,
@@ -51,6 +57,7 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
                 state.groups.without(record.group),
                 Epoch(max(state.epoch_floor, group.epoch)),
                 state.commit_count - group.commit_count,
+                state.classic_bytes - group.classic_bytes,
             )
         case _:
             if group is None:
@@ -81,7 +88,10 @@ def _with_commits(
 
 def _with_group(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
     commit_count = state.commit_count + after.commit_count - before.commit_count
-    return CoordinatorState(state.groups.put(after), state.epoch_floor, commit_count)
+    classic_bytes = state.classic_bytes
+    if after.members is not before.members:
+        classic_bytes += after.classic_bytes - before.classic_bytes
+    return CoordinatorState(state.groups.put(after), state.epoch_floor, commit_count, classic_bytes)
 
 
 def created(record: GroupCreated) -> Group:
@@ -127,6 +137,8 @@ def changed(group: Group, record: Record) -> Group:
             return _fenced(group, record.partitions)
         case OffsetsForgotten():
             return _forgotten(group, record)
+        case RebalanceBegan() | ProtocolsOffered() | GenerationBegan() | AssignmentsSent():
+            return _classic(group, record)
         case GroupCreated():
             return replace(group, younger_from=group.younger_from or record.younger_from)
         case GroupDeleted():
@@ -135,13 +147,44 @@ def changed(group: Group, record: Record) -> Group:
             assert_never(record)
 
 
+def _classic(
+    group: Group, record: RebalanceBegan | ProtocolsOffered | GenerationBegan | AssignmentsSent
+) -> Group:
+    members = dict(group.members)
+    match record:
+        case RebalanceBegan():
+            group = replace(group, protocol_type=record.protocol_type, leader=NOBODY)
+            members = {key: replace(each, awaited=True) for key, each in members.items()}
+        case ProtocolsOffered():
+            if member := members.get(record.member_id):
+                members[record.member_id] = replace(
+                    member, protocols=record.protocols, metadata=record.metadata, awaited=False
+                )
+        case GenerationBegan():
+            group = replace(group, assignor=record.protocol, leader=record.leader)
+            for key, each in group.members.items():
+                members[key] = replace(each, epoch=group.epoch, awaited=key == record.leader)
+        case AssignmentsSent():
+            sent = {each.member_id: each for each in record.assignments}
+            for key, each in group.members.items():
+                _, data, assigned = sent.get(key, ClassicAssignment(key))
+                members[key] = replace(each, assignment=data, assigned=assigned, awaited=False)
+    return replace(group, members=members)
+
+
 def _joined(group: Group, record: MemberJoined) -> Group:
     info = record.member
+    known = group.members.get(info.member_id)
+    if not group.members:
+        group = replace(group, protocol_type="")
+    elif group.protocol_type and record.replaces:
+        known = group.members.get(record.replaces)
+        if group.leader == record.replaces:
+            group = replace(group, leader=info.member_id)
     target: tuple[TopicPartition, ...] = ()
     if record.replaces and record.replaces in group.members:
         target = group.members[record.replaces].target
         group = _without(group, record.replaces, record.joined_at_ms)
-    known = group.members.get(info.member_id)
     if known is not None:
         member = replace(known, info=info)
     else:

@@ -10,6 +10,7 @@ Invariant: what a member reads is in its target; a member with something to give
 nothing; a free partition in the target of a member with nothing to give up is granted to it in the
 same decision.
 Invariant: granted epoch <= member epoch <= target epoch = group epoch while there are members.
+A classic group has no targets and grants; its invariants are in `classic`.
 """
 
 from __future__ import annotations
@@ -17,12 +18,14 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from consumer_groups.records import Cause
 from consumer_groups.types import (
     NO_EPOCH,
     NO_SERIAL,
+    NOBODY,
     Commit,
     Epoch,
     GroupName,
@@ -58,11 +61,22 @@ class Member:
     """What it was asked to give up and may still commit."""
     poller: Poller | None = None
     """None: it has a stream."""
+    protocols: tuple[str, ...] = ()
+    """This and the rest are a classic member's: see ProtocolsOffered and ClassicAssignment."""
+    metadata: tuple[bytes, ...] = ()
+    assignment: bytes = b""
+    assigned: tuple[TopicPartition, ...] = ()
+    awaited: bool = False
+    """The group waits for it to join or, as its leader, to assign."""
+
+    def metadata_of(self, protocol: str) -> bytes:
+        """Of one that it offers."""
+        return self.metadata[self.protocols.index(protocol)]
 
     @property
     def stable(self) -> bool:
         """It owns its target and nothing else."""
-        return not self.revoking and len(self.owned) == len(self.target)
+        return not self.awaited and not self.revoking and len(self.owned) == len(self.target)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +98,7 @@ class Group:
     epoch: Epoch
     target_epoch: Epoch
     assignor: str = ""
-    """That made the target; empty: none yet."""
+    """That made the target, or the protocol of a classic generation; empty: none yet."""
     catalog_version: int = 0
     """Highest version of the catalog that the group was resolved against."""
     topics: Mapping[TopicId, TopicView] = field(default_factory=dict)
@@ -104,6 +118,16 @@ class Group:
     younger_from: PartitionSerial = NO_SERIAL
     """Partitions with this serial or a later one were made after the group began. 0: it was made by
     a version that did not say, and has not been looked at since."""
+    protocol_type: str = ""
+    """Of a classic group; it stays one until another kind of member joins. Empty: it is none."""
+    leader: MemberId = NOBODY
+    """Of a classic generation; nobody while members are joining."""
+
+    @property
+    def classic_bytes(self) -> int:
+        """Of its members' metadata and assignments."""
+        members = self.members.values() if self.protocol_type else ()
+        return sum(map(len, chain([m.assignment for m in members], *[m.metadata for m in members])))
 
     def commit_of(self, partition: TopicPartition) -> Commit | None:
         """What was committed last."""
@@ -184,3 +208,5 @@ class CoordinatorState:
     was deleted and made again is fenced by its epoch."""
     commit_count: int = 0
     """Committed offsets of all groups."""
+    classic_bytes: int = 0
+    """Of all groups."""

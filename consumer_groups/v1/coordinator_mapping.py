@@ -19,9 +19,11 @@ from consumer_groups.coordinator.columns import (
 )
 from consumer_groups.coordinator.state import Group, Member, Rebalance
 from consumer_groups.records import (
+    AssignmentsSent,
     Cause,
     EpochBumped,
     Forgotten,
+    GenerationBegan,
     GroupCreated,
     GroupDeleted,
     MemberJoined,
@@ -34,11 +36,14 @@ from consumer_groups.records import (
     OffsetsForgotten,
     PartitionsFenced,
     PatternMatches,
+    ProtocolsOffered,
+    RebalanceBegan,
     Record,
     TargetAssigned,
     TopicsResolved,
 )
 from consumer_groups.types import (
+    ClassicAssignment,
     Epoch,
     GroupName,
     InstanceId,
@@ -51,6 +56,42 @@ from consumer_groups.types import (
     TopicView,
 )
 from consumer_groups.v1 import coordinator_pb2 as pb
+
+
+def assignments_sent_from_proto(message: pb.AssignmentsSent, group: GroupName) -> AssignmentsSent:
+    """The inverse."""
+    return AssignmentsSent(group, tuple(map(classic_assignment_from_proto, message.assignments)))
+
+
+def assignments_sent_to_proto(
+    value: AssignmentsSent, message: pb.AssignmentsSent | None = None
+) -> pb.AssignmentsSent:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.AssignmentsSent()
+    message.SetInParent()
+    for classic_assignment in value.assignments:
+        classic_assignment_to_proto(classic_assignment, message.assignments.add())
+    return message
+
+
+def classic_assignment_from_proto(message: pb.ClassicAssignment) -> ClassicAssignment:
+    """The inverse."""
+    return ClassicAssignment(
+        MemberId(message.member_id), message.assignment, partitions_from_proto(message.assigned)
+    )
+
+
+def classic_assignment_to_proto(
+    value: ClassicAssignment, message: pb.ClassicAssignment | None = None
+) -> pb.ClassicAssignment:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.ClassicAssignment()
+    message.member_id = value.member_id
+    message.assignment = value.assignment
+    message.assigned.extend(partitions_to_proto(value.assigned))
+    return message
 
 
 def epoch_bumped_from_proto(message: pb.EpochBumped, group: GroupName) -> EpochBumped:
@@ -76,6 +117,22 @@ def epoch_bumped_to_proto(
     message.at_ms = value.at_ms
     message.member_id = value.member_id
     message.detail = value.detail
+    return message
+
+
+def generation_began_from_proto(message: pb.GenerationBegan, group: GroupName) -> GenerationBegan:
+    """The inverse."""
+    return GenerationBegan(group, message.protocol, MemberId(message.leader))
+
+
+def generation_began_to_proto(
+    value: GenerationBegan, message: pb.GenerationBegan | None = None
+) -> pb.GenerationBegan:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.GenerationBegan()
+    message.protocol = value.protocol
+    message.leader = value.leader
     return message
 
 
@@ -128,6 +185,8 @@ def group_from_proto(message: pb.GroupSnapshot) -> Group:
         rebalances=tuple(map(rebalance_from_proto, message.rebalances)),
         empty_since_ms=message.empty_since_ms,
         younger_from=PartitionSerial(message.younger_from),
+        protocol_type=message.protocol_type,
+        leader=MemberId(message.leader),
     )
 
 
@@ -153,6 +212,8 @@ def group_to_proto(value: Group, message: pb.GroupSnapshot | None = None) -> pb.
         rebalance_to_proto(rebalance, message.rebalances.add())
     message.empty_since_ms = value.empty_since_ms
     message.younger_from = value.younger_from
+    message.protocol_type = value.protocol_type
+    message.leader = value.leader
     return message
 
 
@@ -167,6 +228,11 @@ def member_from_proto(message: pb.MemberSnapshot) -> Member:
         granted_from_proto(message.owned),
         granted_from_proto(message.revoking),
         poller_from_proto(message.poller) if message.HasField("poller") else None,
+        tuple(message.protocols),
+        tuple(message.metadata),
+        message.assignment,
+        partitions_from_proto(message.assigned),
+        message.awaited,
     )
 
 
@@ -310,6 +376,11 @@ def member_to_proto(value: Member, message: pb.MemberSnapshot | None = None) -> 
     message.revoking.extend(granted_to_proto(value.revoking))
     if value.poller is not None:
         poller_to_proto(value.poller, message.poller)
+    message.protocols.extend(value.protocols)
+    message.metadata.extend(value.metadata)
+    message.assignment = value.assignment
+    message.assigned.extend(partitions_to_proto(value.assigned))
+    message.awaited = value.awaited
     return message
 
 
@@ -437,6 +508,42 @@ def poller_to_proto(value: Poller, message: pb.Poller | None = None) -> pb.Polle
     return message
 
 
+def protocols_offered_from_proto(
+    message: pb.ProtocolsOffered, group: GroupName
+) -> ProtocolsOffered:
+    """The inverse."""
+    return ProtocolsOffered(
+        group, MemberId(message.member_id), tuple(message.protocols), tuple(message.metadata)
+    )
+
+
+def protocols_offered_to_proto(
+    value: ProtocolsOffered, message: pb.ProtocolsOffered | None = None
+) -> pb.ProtocolsOffered:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.ProtocolsOffered()
+    message.member_id = value.member_id
+    message.protocols.extend(value.protocols)
+    message.metadata.extend(value.metadata)
+    return message
+
+
+def rebalance_began_from_proto(message: pb.RebalanceBegan, group: GroupName) -> RebalanceBegan:
+    """The inverse."""
+    return RebalanceBegan(group, message.protocol_type)
+
+
+def rebalance_began_to_proto(
+    value: RebalanceBegan, message: pb.RebalanceBegan | None = None
+) -> pb.RebalanceBegan:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.RebalanceBegan()
+    message.protocol_type = value.protocol_type
+    return message
+
+
 def rebalance_from_proto(message: pb.EpochBumped) -> Rebalance:
     """The inverse."""
     return Rebalance(
@@ -489,6 +596,14 @@ def record_from_proto(message: pb.CoordinatorRecord) -> Record | None:
             return offsets_forgotten_from_proto(message.offsets_forgotten, GroupName(message.group))
         case "group_deleted":
             return group_deleted_from_proto(message.group_deleted, GroupName(message.group))
+        case "rebalance_began":
+            return rebalance_began_from_proto(message.rebalance_began, GroupName(message.group))
+        case "protocols_offered":
+            return protocols_offered_from_proto(message.protocols_offered, GroupName(message.group))
+        case "generation_began":
+            return generation_began_from_proto(message.generation_began, GroupName(message.group))
+        case "assignments_sent":
+            return assignments_sent_from_proto(message.assignments_sent, GroupName(message.group))
         case _:
             return None
 
@@ -525,6 +640,14 @@ def record_to_proto(
             offsets_forgotten_to_proto(value, message.offsets_forgotten)
         case GroupDeleted():
             group_deleted_to_proto(value, message.group_deleted)
+        case RebalanceBegan():
+            rebalance_began_to_proto(value, message.rebalance_began)
+        case ProtocolsOffered():
+            protocols_offered_to_proto(value, message.protocols_offered)
+        case GenerationBegan():
+            generation_began_to_proto(value, message.generation_began)
+        case AssignmentsSent():
+            assignments_sent_to_proto(value, message.assignments_sent)
         case _:
             assert_never(value)
     return message

@@ -266,8 +266,48 @@ class GroupDeleted(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class RebalanceBegan(_message.Message):
+    __slots__ = ("protocol_type",)
+    PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
+    protocol_type: str
+    def __init__(self, protocol_type: _Optional[str] = ...) -> None: ...
+
+class ProtocolsOffered(_message.Message):
+    __slots__ = ("member_id", "protocols", "metadata")
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOLS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
+    member_id: str
+    protocols: _containers.RepeatedScalarFieldContainer[str]
+    metadata: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, member_id: _Optional[str] = ..., protocols: _Optional[_Iterable[str]] = ..., metadata: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class GenerationBegan(_message.Message):
+    __slots__ = ("protocol", "leader")
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
+    protocol: str
+    leader: str
+    def __init__(self, protocol: _Optional[str] = ..., leader: _Optional[str] = ...) -> None: ...
+
+class ClassicAssignment(_message.Message):
+    __slots__ = ("member_id", "assignment", "assigned")
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNED_FIELD_NUMBER: _ClassVar[int]
+    member_id: str
+    assignment: bytes
+    assigned: _containers.RepeatedCompositeFieldContainer[TopicPartitions]
+    def __init__(self, member_id: _Optional[str] = ..., assignment: _Optional[bytes] = ..., assigned: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ...) -> None: ...
+
+class AssignmentsSent(_message.Message):
+    __slots__ = ("assignments",)
+    ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
+    assignments: _containers.RepeatedCompositeFieldContainer[ClassicAssignment]
+    def __init__(self, assignments: _Optional[_Iterable[_Union[ClassicAssignment, _Mapping]]] = ...) -> None: ...
+
 class CoordinatorRecord(_message.Message):
-    __slots__ = ("group", "group_created", "member_joined", "member_polled", "member_removed", "epoch_bumped", "topics_resolved", "target_assigned", "members_reconciled", "partitions_fenced", "offsets_committed", "offsets_forgotten", "group_deleted")
+    __slots__ = ("group", "group_created", "member_joined", "member_polled", "member_removed", "epoch_bumped", "topics_resolved", "target_assigned", "members_reconciled", "partitions_fenced", "offsets_committed", "offsets_forgotten", "group_deleted", "rebalance_began", "protocols_offered", "generation_began", "assignments_sent")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     GROUP_CREATED_FIELD_NUMBER: _ClassVar[int]
     MEMBER_JOINED_FIELD_NUMBER: _ClassVar[int]
@@ -281,6 +321,10 @@ class CoordinatorRecord(_message.Message):
     OFFSETS_COMMITTED_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     GROUP_DELETED_FIELD_NUMBER: _ClassVar[int]
+    REBALANCE_BEGAN_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOLS_OFFERED_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_BEGAN_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENTS_SENT_FIELD_NUMBER: _ClassVar[int]
     group: str
     group_created: GroupCreated
     member_joined: MemberJoined
@@ -294,10 +338,14 @@ class CoordinatorRecord(_message.Message):
     offsets_committed: OffsetsCommitted
     offsets_forgotten: OffsetsForgotten
     group_deleted: GroupDeleted
-    def __init__(self, group: _Optional[str] = ..., group_created: _Optional[_Union[GroupCreated, _Mapping]] = ..., member_joined: _Optional[_Union[MemberJoined, _Mapping]] = ..., member_polled: _Optional[_Union[MemberPolled, _Mapping]] = ..., member_removed: _Optional[_Union[MemberRemoved, _Mapping]] = ..., epoch_bumped: _Optional[_Union[EpochBumped, _Mapping]] = ..., topics_resolved: _Optional[_Union[TopicsResolved, _Mapping]] = ..., target_assigned: _Optional[_Union[TargetAssigned, _Mapping]] = ..., members_reconciled: _Optional[_Union[MembersReconciled, _Mapping]] = ..., partitions_fenced: _Optional[_Union[PartitionsFenced, _Mapping]] = ..., offsets_committed: _Optional[_Union[OffsetsCommitted, _Mapping]] = ..., offsets_forgotten: _Optional[_Union[OffsetsForgotten, _Mapping]] = ..., group_deleted: _Optional[_Union[GroupDeleted, _Mapping]] = ...) -> None: ...
+    rebalance_began: RebalanceBegan
+    protocols_offered: ProtocolsOffered
+    generation_began: GenerationBegan
+    assignments_sent: AssignmentsSent
+    def __init__(self, group: _Optional[str] = ..., group_created: _Optional[_Union[GroupCreated, _Mapping]] = ..., member_joined: _Optional[_Union[MemberJoined, _Mapping]] = ..., member_polled: _Optional[_Union[MemberPolled, _Mapping]] = ..., member_removed: _Optional[_Union[MemberRemoved, _Mapping]] = ..., epoch_bumped: _Optional[_Union[EpochBumped, _Mapping]] = ..., topics_resolved: _Optional[_Union[TopicsResolved, _Mapping]] = ..., target_assigned: _Optional[_Union[TargetAssigned, _Mapping]] = ..., members_reconciled: _Optional[_Union[MembersReconciled, _Mapping]] = ..., partitions_fenced: _Optional[_Union[PartitionsFenced, _Mapping]] = ..., offsets_committed: _Optional[_Union[OffsetsCommitted, _Mapping]] = ..., offsets_forgotten: _Optional[_Union[OffsetsForgotten, _Mapping]] = ..., group_deleted: _Optional[_Union[GroupDeleted, _Mapping]] = ..., rebalance_began: _Optional[_Union[RebalanceBegan, _Mapping]] = ..., protocols_offered: _Optional[_Union[ProtocolsOffered, _Mapping]] = ..., generation_began: _Optional[_Union[GenerationBegan, _Mapping]] = ..., assignments_sent: _Optional[_Union[AssignmentsSent, _Mapping]] = ...) -> None: ...
 
 class MemberSnapshot(_message.Message):
-    __slots__ = ("info", "joined_epoch", "joined_at_ms", "epoch", "target", "owned", "revoking", "poller")
+    __slots__ = ("info", "joined_epoch", "joined_at_ms", "epoch", "target", "owned", "revoking", "protocols", "metadata", "assignment", "assigned", "awaited", "poller")
     INFO_FIELD_NUMBER: _ClassVar[int]
     JOINED_EPOCH_FIELD_NUMBER: _ClassVar[int]
     JOINED_AT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -305,6 +353,11 @@ class MemberSnapshot(_message.Message):
     TARGET_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
     REVOKING_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOLS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNED_FIELD_NUMBER: _ClassVar[int]
+    AWAITED_FIELD_NUMBER: _ClassVar[int]
     POLLER_FIELD_NUMBER: _ClassVar[int]
     info: MemberInfo
     joined_epoch: int
@@ -313,11 +366,16 @@ class MemberSnapshot(_message.Message):
     target: _containers.RepeatedCompositeFieldContainer[TopicPartitions]
     owned: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
     revoking: _containers.RepeatedCompositeFieldContainer[GrantedPartitions]
+    protocols: _containers.RepeatedScalarFieldContainer[str]
+    metadata: _containers.RepeatedScalarFieldContainer[bytes]
+    assignment: bytes
+    assigned: _containers.RepeatedCompositeFieldContainer[TopicPartitions]
+    awaited: bool
     poller: Poller
-    def __init__(self, info: _Optional[_Union[MemberInfo, _Mapping]] = ..., joined_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., target: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., owned: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
+    def __init__(self, info: _Optional[_Union[MemberInfo, _Mapping]] = ..., joined_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., target: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., owned: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., protocols: _Optional[_Iterable[str]] = ..., metadata: _Optional[_Iterable[bytes]] = ..., assignment: _Optional[bytes] = ..., assigned: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., awaited: bool = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
 
 class GroupSnapshot(_message.Message):
-    __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from")
+    __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from", "protocol_type", "leader")
     NAME_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     TARGET_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -330,6 +388,8 @@ class GroupSnapshot(_message.Message):
     REBALANCES_FIELD_NUMBER: _ClassVar[int]
     EMPTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     YOUNGER_FROM_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
     name: str
     epoch: int
     target_epoch: int
@@ -342,7 +402,9 @@ class GroupSnapshot(_message.Message):
     rebalances: _containers.RepeatedCompositeFieldContainer[EpochBumped]
     empty_since_ms: int
     younger_from: int
-    def __init__(self, name: _Optional[str] = ..., epoch: _Optional[int] = ..., target_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., catalog_version: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternMatches, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberSnapshot, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., rebalances: _Optional[_Iterable[_Union[EpochBumped, _Mapping]]] = ..., empty_since_ms: _Optional[int] = ..., younger_from: _Optional[int] = ...) -> None: ...
+    protocol_type: str
+    leader: str
+    def __init__(self, name: _Optional[str] = ..., epoch: _Optional[int] = ..., target_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., catalog_version: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternMatches, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberSnapshot, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., rebalances: _Optional[_Iterable[_Union[EpochBumped, _Mapping]]] = ..., empty_since_ms: _Optional[int] = ..., younger_from: _Optional[int] = ..., protocol_type: _Optional[str] = ..., leader: _Optional[str] = ...) -> None: ...
 
 class CoordinatorSnapshot(_message.Message):
     __slots__ = ("format_version", "epoch_floor", "groups")

@@ -263,6 +263,7 @@ _BY_REASON: Mapping[str, type[ClientError]] = {
     Reason.GROUP_NOT_EMPTY.name: GroupInUse,
     Reason.GROUP_SUBSCRIBED.name: GroupInUse,
     Reason.INVALID_GROUP_NAME.name: MembershipRefused,
+    Reason.INCONSISTENT_GROUP_PROTOCOL.name: MembershipRefused,
     Reason.INVALID_PATTERN.name: MembershipRefused,
     Reason.UNKNOWN_ASSIGNOR.name: MembershipRefused,
     Reason.INSTANCE_ID_IN_USE.name: MembershipRefused,

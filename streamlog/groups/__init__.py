@@ -9,6 +9,7 @@
 | `findings` | what somebody should look at in a group |
 | `leading` | what a leader knows beside the log: timers, streams, topics to look at |
 | `coordinator` | the groups of one partition of `__consumer_offsets`: what is asked of them |
+| `classic`, `classic_waits` | requests of members of classic groups, and what they wait on |
 | `groups` | all coordinators of a node |
 | `survey` | how the groups of a node are, for metrics and alarms |
 

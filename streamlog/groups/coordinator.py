@@ -97,7 +97,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         with lead.joining(name, info) as held:
             now_ms = self._clock.wall_ms()
             await self._execute(Join(name, info, catalog, now_ms, epoch, holder_connected=held))
-        self._refresh_if_changed(name, catalog)
+        self.refresh_if_changed(name, catalog)
 
     async def poll(self, command: Poll) -> Polled:
         """The heartbeat of a member without a stream; it takes no instance id from one with."""
@@ -105,7 +105,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         with lead.joining(name, command.member) as held:
             response = await self._execute(replace(command, holder_connected=held))
         lead.polled(name, command.member.member_id)
-        self._refresh_if_changed(name, command.catalog)
+        self.refresh_if_changed(name, command.catalog)
         return cast("Polled", response)
 
     def disconnected(self, session: MemberSession) -> None:
@@ -149,13 +149,6 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             )
         )
 
-    async def commit_as(
-        self, name: GroupName, member_id: MemberId, epoch: Epoch, offsets: Sequence[OffsetToCommit]
-    ) -> None:
-        """A member commits that has no stream."""
-        now_ms = self._clock.wall_ms()
-        await self._execute(CommitOffsets(name, member_id, epoch, tuple(offsets), now_ms))
-
     async def leave(self, session: MemberSession) -> None:
         """The member goes for good; committed when it returns."""
         lead = self._of(session)
@@ -179,7 +172,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         """Commit without being a member."""
         catalog = self._catalogs.current()
         await self._execute(StoreOffsets(name, tuple(offsets), catalog, self._clock.wall_ms()))
-        self._refresh_if_changed(name, catalog)
+        self.refresh_if_changed(name, catalog)
 
     async def reset(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
         """Set committed offsets; the group's epoch afterwards."""
@@ -187,7 +180,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         response = await self._execute(
             ResetOffsets(name, tuple(offsets), catalog, self._clock.wall_ms())
         )
-        self._refresh_if_changed(name, catalog)
+        self.refresh_if_changed(name, catalog)
         return cast("Changed", response).group_epoch
 
     async def delete_offsets(self, name: GroupName, partitions: Iterable[TopicPartition]) -> int:
@@ -226,11 +219,13 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return await self.read(lambda state: queries.describe(state, name))
 
     def is_connected(self, name: GroupName, member_id: MemberId) -> bool:
-        """The member has a stream here, or polls."""
+        """The member has a stream here, or polls, as classic ones do."""
         group = self.state.groups.get(name)
         member = group.members.get(member_id) if group is not None else None
         if member is not None and member.poller is not None:
             return not member.poller.away
+        if member is not None and member.protocols:
+            return True
         return self._lead is not None and self._lead.is_connected(name, member_id)
 
     def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float]:
@@ -310,6 +305,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     def follow(self, leading: Leading, records: Sequence[Record], state: CoordinatorState) -> None:
         """See Coordinator."""
         leading.follow(dict.fromkeys(record.group for record in records), state)
+        leading.classic.follow(records)
         self._counters.applied(records)
 
     def machine_failed(self, failure: StateMachineFailed) -> None:
@@ -331,7 +327,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     async def _execute(self, command: Command) -> Response:
         return cast("Response", await self.execute(command))
 
-    def _refresh_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
+    def refresh_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
         """Topics changed while a decision was made on the older ones, and the group may not have
         been there when the others were told."""
         if self._lead is not None and not same_topics(self._catalogs.current(), catalog):

@@ -34,6 +34,7 @@ from replication.errors import ReplicationError
 from replication.ports import Clock
 from streamlog.cluster.intervals import gather_bounded
 from streamlog.groups.catalogs import Catalogs, same_topics
+from streamlog.groups.classic_waits import ClassicWaits
 from streamlog.groups.findings import AlarmBounds, Finding, findings_of
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
@@ -68,6 +69,7 @@ class Leading:
         self._deadlines = Deadlines(state, clock.monotonic_ms(), no_progress_ms or None)
         self._sessions: dict[GroupName, dict[MemberId, MemberSession]] = {}
         self._joining: dict[tuple[GroupName, InstanceId], MemberId] = {}
+        self.classic = ClassicWaits()
         self._sleeps_until_ms = float("inf")
         self._timer_moved = asyncio.Event()
         self._to_refresh: dict[GroupName, None] = {}
@@ -177,6 +179,7 @@ class Leading:
             for session in sessions.values():
                 session.end(reason)
         self._sessions.clear()
+        self.classic.end()
 
     # What operators ask.
 

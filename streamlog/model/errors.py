@@ -346,6 +346,16 @@ class Reason(Enum):
         retriable=True,
         metadata=("member_id", "instance_id"),
     )
+    INCONSISTENT_GROUP_PROTOCOL = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The group's members speak another protocol, such as Kafka's classic one.",
+        "Stop them first, or use another group. A group keeps its offsets when its protocol changes.",
+    )
+    REBALANCE_IN_PROGRESS = ReasonInfo(
+        FAILED_PRECONDITION,
+        "A group of Kafka's classic protocol rebalances.",
+        "Nothing: Kafka's clients join again, and no others are told this.",
+    )
     GROUP_FULL = ReasonInfo(
         RESOURCE_EXHAUSTED,
         "The group has as many members as a group may have.",

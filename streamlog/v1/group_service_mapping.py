@@ -61,6 +61,7 @@ def group_listing_from_proto(message: pb.GroupSummary) -> GroupListing:
         Epoch(message.group_epoch),
         message.assignor,
         message.offset_count,
+        message.protocol_type,
     )
 
 
@@ -76,6 +77,7 @@ def group_listing_to_proto(
     message.group_epoch = value.epoch
     message.assignor = value.assignor
     message.offset_count = value.commits
+    message.protocol_type = value.protocol_type
     return message
 
 

@@ -256,20 +256,22 @@ class ListGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class GroupSummary(_message.Message):
-    __slots__ = ("group", "phase", "member_count", "group_epoch", "assignor", "offset_count")
+    __slots__ = ("group", "phase", "member_count", "group_epoch", "assignor", "offset_count", "protocol_type")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_COUNT_FIELD_NUMBER: _ClassVar[int]
     GROUP_EPOCH_FIELD_NUMBER: _ClassVar[int]
     ASSIGNOR_FIELD_NUMBER: _ClassVar[int]
     OFFSET_COUNT_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
     group: str
     phase: GroupPhase
     member_count: int
     group_epoch: int
     assignor: str
     offset_count: int
-    def __init__(self, group: _Optional[str] = ..., phase: _Optional[_Union[GroupPhase, str]] = ..., member_count: _Optional[int] = ..., group_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., offset_count: _Optional[int] = ...) -> None: ...
+    protocol_type: str
+    def __init__(self, group: _Optional[str] = ..., phase: _Optional[_Union[GroupPhase, str]] = ..., member_count: _Optional[int] = ..., group_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., offset_count: _Optional[int] = ..., protocol_type: _Optional[str] = ...) -> None: ...
 
 class DescribeGroupRequest(_message.Message):
     __slots__ = ("group",)

@@ -124,7 +124,13 @@ def to_assignment(
 
 def to_description(group: GroupDescription) -> pb.DescribeGroupResponse:
     """For the wire; who is connected, and who answers, is for the caller to add."""
-    counts = len(group.members), group.epoch, group.assignor, len(group.commits)
+    counts = (
+        len(group.members),
+        group.epoch,
+        group.assignor,
+        len(group.commits),
+        group.protocol_type,
+    )
     return pb.DescribeGroupResponse(
         summary=group_listing_to_proto(GroupListing(group.name, group.phase, *counts)),
         members=[member_description_to_proto(member) for member in group.members],

@@ -10,7 +10,9 @@ import typer
 
 from streamlog.cli.completion import GroupName
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.groups.delete import STOP_MEMBERS
 from streamlog.cli.groups.offsets_file import read_offsets
+from streamlog.cli.operators.waiting import advised
 from streamlog.cli.options import DryRun
 from streamlog.cli.output import Output, OutputOption, counted, say, table
 from streamlog.cli.places import (
@@ -81,7 +83,7 @@ async def reset(
 
     It can be done while members read: whoever owns one of the partitions loses it, and is given it
     anew at the new offset; what it was about to commit is refused. An offset that the log does
-    not have is refused.
+    not have is refused. Members of Kafka's classic protocol must be stopped first.
 
     What is printed with -o json can be given to --from-file: that puts back what was before.
     """
@@ -130,7 +132,8 @@ async def reset(
     }
     epoch = None
     if changes and execute:
-        epoch = await admin.reset_group_offsets(group, changes, create=create)
+        with advised(GROUP_NOT_EMPTY=STOP_MEMBERS):
+            epoch = await admin.reset_group_offsets(group, changes, create=create)
     told = f"{'set' if execute else 'would set'} {counted(len(changes), 'committed offset')} of {group}"
     if not changes:
         told = f"{group} is there already"

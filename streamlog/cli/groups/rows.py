@@ -37,6 +37,7 @@ def row_of(group: GroupDescription) -> dict[str, Any]:
         "phase": group.phase.value,
         "epoch": group.epoch,
         "assignor": group.assignor,
+        "protocol_type": group.protocol_type or None,
         "coordinator": group.coordinator_node_id,
         "lag_records": group.lag_records,
         "lag_seconds": group.lag_seconds,
@@ -120,6 +121,8 @@ def as_csv(group: GroupDescription) -> str:
 def headline(group: GroupDescription) -> str:
     """One or two lines that say how it is."""
     first = f"{group.name}: {group.phase.value}, {counted(len(group.members), 'member')}"
+    if group.protocol_type:
+        first += f", Kafka's classic protocol ({group.protocol_type})"
     if group.assignor:
         first += f", assignor {group.assignor}"
     first += f", epoch {group.epoch}, coordinated by node {group.coordinator_node_id}"

@@ -124,6 +124,7 @@ class GroupOperations:
             tuple(view(GroupRebalance, each, epoch=each.group_epoch) for each in told.rebalances),
             tuple(finding(each, names) for each in told.findings),
             told.empty_since_ms,
+            told.summary.protocol_type,
         )
 
     async def group_offsets(self, name: str) -> dict[TopicPartition, CommittedOffset]:
@@ -144,7 +145,8 @@ class GroupOperations:
         """Set committed offsets, whether the group has members or not; returns the group's epoch.
 
         Members that own one of the partitions lose it and are given it anew, at the new offset;
-        what they commit meanwhile is refused.
+        what they commit meanwhile is refused. With members of Kafka's classic protocol it raises
+        GroupInUse.
 
         Args:
             name: of the group.

@@ -69,6 +69,8 @@ class GroupListing:
     offset_count: int
     """Positions that it has committed."""
     coordinator_node_id: int
+    protocol_type: str = ""
+    """Of a group of Kafka's classic protocol, such as "consumer"; empty: it is none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,6 +191,8 @@ class GroupDescription:
     findings: tuple[GroupFinding, ...]
     empty_since_ms: int
     """0: it has members."""
+    protocol_type: str = ""
+    """As in GroupListing."""
 
     @property
     def lag_records(self) -> int | None:

@@ -8,26 +8,42 @@ from functools import partial
 from streamlog.kafka.api import AnyApi, Api, Parts
 from streamlog.kafka.codec import Message
 from streamlog.kafka.errors import code_of
-from streamlog.kafka.groups import offset_fetch, offsets
+from streamlog.kafka.groups import administration, offset_fetch, offsets
+from streamlog.kafka.groups.classic import ClassicMembers
 from streamlog.kafka.groups.consumer_describe import consumer_describe
 from streamlog.kafka.groups.consumer_heartbeat import ConsumerHeartbeats
 from streamlog.kafka.groups.find_coordinator import find_coordinator
 from streamlog.kafka.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from streamlog.kafka.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from streamlog.kafka.messages.delete_groups import DeleteGroupsRequest
+from streamlog.kafka.messages.describe_groups import DescribeGroupsRequest
 from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
+from streamlog.kafka.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from streamlog.kafka.messages.join_group import JoinGroupRequest
+from streamlog.kafka.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
+from streamlog.kafka.messages.list_groups import ListGroupsRequest
 from streamlog.kafka.messages.offset_commit import OffsetCommitRequest
 from streamlog.kafka.messages.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse
 from streamlog.kafka.messages.offset_fetch import OffsetFetchRequest
+from streamlog.kafka.messages.sync_group import SyncGroupRequest
 from streamlog.model.errors import StreamlogError
 
 
 def apis(parts: Parts) -> list[AnyApi]:
     """Of one node."""
     consumers = ConsumerHeartbeats(parts)
+    members = ClassicMembers(parts)
     return [
         Api(ConsumerGroupHeartbeatRequest, consumers.handle, consumers.refused),
         Api(ConsumerGroupDescribeRequest, partial(consumer_describe, parts)),
         Api(FindCoordinatorRequest, find_coordinator),
+        Api(JoinGroupRequest, members.join, members.join_refused),
+        Api(SyncGroupRequest, members.sync, members.sync_refused),
+        Api(HeartbeatRequest, members.heartbeat, _code_in(HeartbeatResponse)),
+        Api(LeaveGroupRequest, members.leave, _code_in(LeaveGroupResponse)),
+        Api(ListGroupsRequest, partial(administration.list_groups, parts)),
+        Api(DescribeGroupsRequest, partial(administration.describe, parts)),
+        Api(DeleteGroupsRequest, administration.delete),
         Api(OffsetCommitRequest, partial(offsets.commit, parts), offsets.commit_refused),
         Api(OffsetFetchRequest, partial(offset_fetch.fetch, parts)),
         Api(OffsetDeleteRequest, partial(offsets.delete, parts), _code_in(OffsetDeleteResponse)),

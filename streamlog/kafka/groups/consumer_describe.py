@@ -52,7 +52,7 @@ async def _described(parts: Parts, name: GroupName) -> DescribedGroup:
     group = await parts.broker.group_coordinators.call(
         name, lambda at: at.read(lambda state: known_group(state, name))
     )
-    if not group.assignor:
+    if not group.assignor or group.protocol_type:
         raise StreamlogError(Reason.UNKNOWN_GROUP, f"group {name} is a classic group")
     return DescribedGroup(
         group_id=name,

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from consumer_groups.commands import OffsetToCommit
+from consumer_groups.commands import ClassicCommit, CommitOffsets, OffsetToCommit
 from consumer_groups.limits import METADATA_BYTES_MAX
 from consumer_groups.types import (
     CommittedOffset,
-    Epoch,
-    GroupName,
-    MemberId,
     PartitionNumber,
     TopicId,
     TopicPartition,
 )
 from replication.ports import Call
 from streamlog.broker.groups.group_codec import to_partitions
+from streamlog.groups import classic
+from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of
+from streamlog.kafka.groups.classic import caller_of
 from streamlog.kafka.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitResponse,
@@ -75,17 +75,28 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
 async def _commit(
     parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...]
 ) -> ErrorCode:
-    name, member_id = GroupName(body.group_id), MemberId(body.member_id)
-    epoch, call = Epoch(body.generation_id_or_member_epoch), parts.broker.group_coordinators.call
-    try:
+    caller = caller_of(
+        body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
+    )
+    name, member_id, _, epoch = caller
+    now_ms, catalog, is_classic = parts.clock.wall_ms(), parts.groups.catalogs.current(), False
+
+    async def work(at: GroupCoordinator) -> None:
+        nonlocal is_classic
         if epoch < 0:
-            await call(name, lambda at: at.store(name, offsets))
+            await at.store(name, offsets)
+        elif (group := at.state.groups.get(name)) and group.protocol_type:
+            is_classic = True
+            await classic.commit(at, ClassicCommit(caller, offsets, catalog, now_ms))
         else:
-            await call(name, lambda at: at.commit_as(name, member_id, epoch, offsets))
+            await at.execute(CommitOffsets(name, member_id, epoch, offsets, now_ms))
+
+    try:
+        await parts.broker.group_coordinators.call(name, work)
     except StreamlogError as error:
         parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
-        if error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
+        if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
             return ErrorCode.UNKNOWN_MEMBER_ID
         return code_of(error, coordinator=True)
     return ErrorCode.NONE

@@ -1,0 +1,127 @@
+"""Who may join a classic group, and who may speak in it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consumer_groups.commands import ClassicJoin
+from consumer_groups.coordinator.checks import (
+    check_group_name,
+    check_range,
+    check_room_for_member,
+    check_session_timeout,
+)
+from consumer_groups.coordinator.draft import known_member
+from consumer_groups.coordinator.state import CoordinatorState, Group, Member
+from consumer_groups.errors import GroupError, Reason
+from consumer_groups.limits import (
+    CLASSIC_BYTES_MAX,
+    CLASSIC_BYTES_PER_GROUP_MAX,
+    NAME_CHARACTERS_MAX,
+    PROTOCOLS_PER_MEMBER_MAX,
+)
+from consumer_groups.types import NO_EPOCH, NOBODY, ClassicCaller
+
+
+def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
+    """Returns the member as the group knows it, or its predecessor. Raises as `classic_member`, and
+    INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL."""
+    info, group = command.member, state.groups.get(command.group)
+    _check_request(command)
+    if command.is_new:
+        known = group.members.get(group.instances.get(info.instance_id, NOBODY)) if group else None
+    else:
+        known = classic_member(
+            state, ClassicCaller(command.group, info.member_id, info.instance_id)
+        )
+        if known.info.instance_id != info.instance_id:
+            raise GroupError(Reason.INVALID_REQUEST, f"{info.member_id} must keep its instance id")
+    if group is not None and group.members:
+        _check_protocols(group, command, known)
+        if known is None:
+            check_room_for_member(group)
+    return known
+
+
+def _check_request(command: ClassicJoin) -> None:
+    check_group_name(command.group)
+    check_session_timeout(command.member)
+    if not command.protocol_type or not command.protocols:
+        raise _inconsistent("a member must name a protocol type and a protocol")
+    check_range("number of protocols", len(command.protocols), 1, PROTOCOLS_PER_MEMBER_MAX)
+    for name in (command.member.instance_id, command.protocol_type, *command.protocols):
+        if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
+            raise GroupError(
+                Reason.INVALID_REQUEST,
+                f"instance id or protocol {name[:NAME_CHARACTERS_MAX]!a} is not printable text of"
+                f" at most {NAME_CHARACTERS_MAX} characters",
+            )
+
+
+def _check_protocols(group: Group, command: ClassicJoin, known: Member | None) -> None:
+    if command.protocol_type != group.protocol_type:
+        kind = repr(group.protocol_type) if group.protocol_type else "native or KIP-848"
+        raise _inconsistent(
+            f"group {group.name} has {kind} members, which a classic {command.protocol_type!r}"
+            " member can not join: stop them first, or use another group"
+        )
+    others = [member for member in group.members.values() if member is not known]
+    if others and set(common := common_protocols(others)).isdisjoint(command.protocols):
+        raise _inconsistent(
+            f"the member offers {[*command.protocols]}, and must offer one of {common} as all"
+            f" others of group {group.name} do (partition.assignment.strategy)"
+        )
+
+
+def common_protocols(members: Iterable[Member]) -> list[str]:
+    """Of one member or more."""
+    first, *others = dict.fromkeys(member.protocols for member in members)
+    return [protocol for protocol in first if all(protocol in each for each in others)]
+
+
+def check_bytes(state: CoordinatorState, group: Group) -> None:
+    """Of the group as a decision leaves it. Raises GROUP_FULL."""
+    before, size = state.groups.get(group.name), group.classic_bytes
+    of_others = state.classic_bytes - (before.classic_bytes if before else 0)
+    if size > (room := min(CLASSIC_BYTES_PER_GROUP_MAX, CLASSIC_BYTES_MAX - of_others)):
+        raise GroupError(
+            Reason.GROUP_FULL,
+            f"group {group.name} would have {size} bytes of metadata and assignments, and its"
+            f" coordinator has room for {room}: use fewer members, topics or assignors",
+            {"value": str(size), "maximum": str(room)},
+        )
+
+
+def classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
+    """Raises INSTANCE_ID_IN_USE for one that was replaced, UNKNOWN_MEMBER."""
+    member_id, group = caller.member_id, state.groups.get(caller.group)
+    if caller.instance_id and group is not None:
+        member_id = group.instances.get(caller.instance_id, NOBODY)
+        if member_id not in (NOBODY, caller.member_id):
+            raise GroupError(
+                Reason.INSTANCE_ID_IN_USE,
+                f"member {member_id} has taken instance id {caller.instance_id} of group"
+                f" {group.name}: instance ids must differ",
+            )
+    return known_member(state, caller.group, member_id, classic=True)
+
+
+def in_generation(state: CoordinatorState, caller: ClassicCaller) -> Group:
+    """The group of a member of its newest generation. Raises as `classic_member`, and
+    STALE_MEMBER_EPOCH."""
+    generation = classic_member(state, caller).epoch
+    if caller.generation != generation or generation == NO_EPOCH:
+        raise GroupError(
+            Reason.STALE_MEMBER_EPOCH,
+            f"{caller.generation} is not the generation of group {caller.group}: join again",
+        )
+    return state.groups[caller.group]
+
+
+def rebalancing(group: Group) -> GroupError:
+    """What makes a member join again."""
+    return GroupError(Reason.REBALANCE_IN_PROGRESS, f"group {group.name} rebalances: join again")
+
+
+def _inconsistent(message: str) -> GroupError:
+    return GroupError(Reason.INCONSISTENT_GROUP_PROTOCOL, message)

@@ -1,0 +1,124 @@
+"""ListGroups, DescribeGroups and DeleteGroups, of groups of every kind."""
+
+from __future__ import annotations
+
+import asyncio
+
+from consumer_groups.coordinator.classic import ClassicPhase, classic_phase
+from consumer_groups.coordinator.queries import GroupPhase, group_phase
+from consumer_groups.coordinator.state import Group
+from consumer_groups.types import GroupName
+from replication.errors import ReplicationError
+from replication.raft.effects import Role
+from streamlog.kafka.api import Parts, Request
+from streamlog.kafka.authorized_operations import authorized_operations
+from streamlog.kafka.errors import ErrorCode, code_of
+from streamlog.kafka.groups.embedded import CONSUMER, as_embedded
+from streamlog.kafka.messages.delete_groups import (
+    DeletableGroupResult,
+    DeleteGroupsRequest,
+    DeleteGroupsResponse,
+)
+from streamlog.kafka.messages.describe_groups import (
+    DescribedGroup,
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
+from streamlog.kafka.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
+from streamlog.model.access.entries import ResourceType
+from streamlog.model.errors import StreamlogError
+from streamlog.v1 import group_service_pb2 as pb
+
+
+async def list_groups(parts: Parts, request: Request[ListGroupsRequest]) -> ListGroupsResponse:
+    """Those that this node coordinates; clients ask every node."""
+    states = {each.lower() for each in request.body.states_filter}
+    types = {each.lower() for each in request.body.types_filter}
+    listed: list[ListedGroup] = []
+    for coordinator in parts.groups.coordinators():
+        if coordinator.group.role is not Role.LEADER:
+            continue
+        try:
+            groups = await coordinator.read(lambda state: state.groups)
+        except (ReplicationError, StreamlogError):
+            return ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        listed += (
+            each
+            for each in map(_listed, groups.values())
+            if (not states or each.group_state.lower() in states)
+            and (not types or each.group_type in types)
+            and request.call.permit.allows(each.group_id)
+        )
+    return ListGroupsResponse(groups=listed)
+
+
+def _listed(group: Group) -> ListedGroup:
+    """One that never had a member is classic, and has no protocol type."""
+    if group.protocol_type or not group.assignor:
+        return ListedGroup(group.name, group.protocol_type, classic_phase(group).value, "classic")
+    return ListedGroup(group.name, CONSUMER, group_phase(group).name.title(), CONSUMER)
+
+
+async def describe(parts: Parts, request: Request[DescribeGroupsRequest]) -> DescribeGroupsResponse:
+    """Each group once."""
+    names = map(GroupName, dict.fromkeys(request.body.groups))
+    return DescribeGroupsResponse(groups=[await _describe(parts, request, n) for n in names])
+
+
+async def _describe(
+    parts: Parts, request: Request[DescribeGroupsRequest], name: GroupName
+) -> DescribedGroup:
+    await asyncio.sleep(0)  # A request may have thousands of groups.
+    try:
+        request.call.permit.require(name)
+        group = await parts.broker.group_coordinators.call(
+            name, lambda at: at.read(lambda state: state.groups.get(name))
+        )
+    except StreamlogError as error:
+        return DescribedGroup(code_of(error, coordinator=True), group_id=name)
+    answer = _described(group) if group else DescribedGroup(group_id=name, group_state="Dead")
+    if request.body.include_authorized_operations:
+        view, call = parts.cluster.view, request.call
+        answer.authorized_operations = authorized_operations(view, call, ResourceType.GROUP, name)
+    return answer
+
+
+def _described(group: Group) -> DescribedGroup:
+    """Protocol, metadata and assignments are told of a stable group only."""
+    stable, members = group_phase(group) is GroupPhase.STABLE, []
+    for member in group.in_order():
+        info, embedded = member.info, (b"", b"")
+        if stable and group.protocol_type:
+            embedded = member.metadata_of(group.assignor), member.assignment
+        elif stable:
+            embedded = as_embedded(group, member)
+        members.append(
+            DescribedGroupMember(
+                info.member_id,
+                info.instance_id or None,
+                info.client_id,
+                info.client_host,
+                *embedded,
+            )
+        )
+    return DescribedGroup(
+        group_id=group.name,
+        group_state=(ClassicPhase.STABLE if stable else classic_phase(group)).value,
+        protocol_type=_listed(group).protocol_type,
+        protocol_data=group.assignor if stable else "",
+        members=members,
+    )
+
+
+async def delete(request: Request[DeleteGroupsRequest]) -> DeleteGroupsResponse:
+    """Each group once, with its offsets."""
+    results = [DeletableGroupResult(name) for name in dict.fromkeys(request.body.groups_names)]
+    for result in results:
+        await asyncio.sleep(0)
+        asked = pb.DeleteGroupRequest(group=result.group_id)
+        try:
+            await request.native("DeleteGroup", asked, pb.DeleteGroupResponse)
+        except StreamlogError as error:
+            result.error_code = code_of(error, coordinator=True)
+    return DeleteGroupsResponse(results=results)

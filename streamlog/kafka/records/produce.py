@@ -36,7 +36,12 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 
 NO_TIMESTAMP: Final = -1
-BEGINNERS_MAX: Final = 10_000
+UNACKNOWLEDGED_MAX: Final = 10_000
+_RETRIED: Final = (
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+)
 
 Answer = PartitionProduceResponse
 Entry = tuple[str, bytes, Answer]
@@ -48,8 +53,8 @@ class Producers:
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
-        self._beginners: dict[tuple[int, int, int], None] = {}
-        """Producer, topic and partition of first batches that came and are not acknowledged."""
+        self._unacknowledged: dict[tuple[object, ...], Answer] = {}
+        """Of idempotent batches, by the `_place` behind them, until a batch comes for that."""
 
     async def produce(self, request: Request[ProduceRequest]) -> ProduceResponse | None:
         """Each partition succeeds or fails by itself."""
@@ -114,10 +119,7 @@ class Producers:
             topic = find_topic(parts, call, name)
             check_not_internal(name)
             draft = draft_of(batch, topic.topic_id, answer.index)
-            if draft.has_producer and draft.base_sequence == 0:
-                self._beginners[_sequence_key(draft)] = None
-                if len(self._beginners) > BEGINNERS_MAX:
-                    del self._beginners[next(iter(self._beginners))]
+            before = self._follow(call, draft, answer) if draft.has_producer else None
             partition = parts.broker.partitions.find_leader(topic.topic_id, answer.index)
             draft = await validated(draft, topic.config, parts.worker)
             append = partition.append(
@@ -133,9 +135,10 @@ class Producers:
             parts.counters.produce_ms.add(now_ms - received_ms)
             answer.log_start_offset = partition.start
             if failure := (ready.exception() if ready else None) or append.error:
-                self._refuse(answer, failure, draft)
+                self._refuse(answer, failure, before)
             else:
                 parts.counters.commit_ms.add(now_ms - proposed_ms)
+                self._unacknowledged.pop(_place(call, draft, draft.record_count), None)
                 self._acknowledge(answer, append, draft)
 
         if append.ready is None:
@@ -143,6 +146,14 @@ class Producers:
         else:
             append.ready.add_done_callback(settle)
         return append.ready
+
+    def _follow(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
+        """The answer to the batch just before it, unless that is acknowledged."""
+        answers = self._unacknowledged
+        answers[_place(call, draft, draft.record_count)] = answer
+        if len(answers) > UNACKNOWLEDGED_MAX:
+            del answers[next(iter(answers))]
+        return answers.pop(_place(call, draft, 0), None)
 
     def _stamp(self, draft: BatchDraft, config: TopicConfig) -> int | None:
         """Records without a time get that of the append: retention would take them for ancient."""
@@ -153,35 +164,34 @@ class Producers:
         return None
 
     def _acknowledge(self, answer: Answer, append: Append, draft: BatchDraft) -> None:
-        self._beginners.pop(_sequence_key(draft), None)
         answer.error_code, answer.error_message = ErrorCode.NONE, None
         answer.base_offset, answer.log_append_time_ms = append.base_offset, append.append_time_ms
         counters = self._parts.counters.topic(draft.topic_id)
         counters.acknowledged(draft.record_count, len(draft.payload), duplicate=append.duplicate)
 
-    def _refuse(
-        self, answer: Answer, failure: BaseException, draft: BatchDraft | None = None
-    ) -> None:
+    def _refuse(self, answer: Answer, failure: BaseException, before: Answer | None = None) -> None:
         error = to_streamlog_error(failure)
         self._parts.counters.refuse("Kafka/Produce", error.reason.name)
-        answer.error_code, answer.error_message = self._code(error, draft), error.message
-
-    def _code(self, error: StreamlogError, draft: BatchDraft | None) -> ErrorCode:
-        if draft is None or "expected_sequence" not in error.metadata:
-            return code_of(error)
-        # A producer that the log has forgotten, or whose topic was made anew, must raise its epoch.
-        # One whose first batch failed must only send that again. And none is told of a "duplicate"
-        # that is older than the window: it would take that for success.
-        if (
-            error.metadata["expected_sequence"] == "0"
-            and _sequence_key(draft) not in self._beginners
-        ):
-            return ErrorCode.UNKNOWN_PRODUCER_ID
-        return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        answer.error_code, answer.error_message = _code(error, before), error.message
 
 
-def _sequence_key(draft: BatchDraft) -> tuple[int, int, int]:
-    return draft.producer_id, draft.topic_id, draft.partition
+def _code(error: StreamlogError, before: Answer | None) -> int:
+    """A gap that a retry will fill is not told as one: librdkafka would send all open batches under a
+    new epoch, the stored ones too. A producer that the log has forgotten, or whose topic was made anew,
+    must raise its epoch. None is told of a "duplicate" older than the window: that means success."""
+    if (expected := error.metadata.get("expected_sequence")) is None:
+        return code_of(error)
+    if before and before.error_code in (*_RETRIED, ErrorCode.UNKNOWN_PRODUCER_ID):
+        return before.error_code
+    if expected == "0" and before is None:
+        return ErrorCode.UNKNOWN_PRODUCER_ID
+    return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+
+def _place(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
+    """In a connection's sequence, so many records behind the batch's first."""
+    sequence = (draft.base_sequence + records) % 2**31
+    return call.peer, draft.producer_id, draft.topic_id, draft.partition, sequence
 
 
 async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:

@@ -203,6 +203,19 @@ def test_sequences_and_epochs(world):
     assert b"".join(world.values()) == b"0123450"
 
 
+@pytest.mark.parametrize("stored", [0, 1])
+def test_a_gap_that_a_retry_will_fill_is_no_sequence_error(world, stored):
+    """Unless the producer goes on without the batch that failed."""
+    for sequence in range(stored):
+        world.produce(numbered(sequence))
+    disk = world.node(1).disk
+    disk.faults.capacity_bytes = disk.volume.used_bytes()
+    world.run(5)
+    *codes, again = (world.produce(numbered(stored + n)).error_code for n in (0, 1, 2, 1))
+    assert codes == [ErrorCode.KAFKA_STORAGE_ERROR] * 3
+    assert ErrorCode(again).name == ("UNKNOWN_PRODUCER_ID", "OUT_OF_ORDER_SEQUENCE_NUMBER")[stored]
+
+
 @of_three
 @pytest.mark.parametrize("copied", [False, True])
 def test_five_in_flight_over_a_failover(world, copied):

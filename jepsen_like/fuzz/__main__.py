@@ -11,7 +11,16 @@ import time
 from pathlib import Path
 from typing import Final
 
-from jepsen_like.fuzz import batches, frames, kafka, requests, scram, settings, tokens
+from jepsen_like.fuzz import (
+    batches,
+    frames,
+    kafka,
+    kafka_requests,
+    requests,
+    scram,
+    settings,
+    tokens,
+)
 from jepsen_like.fuzz.runner import Target, run
 
 TARGETS: Final = (
@@ -22,6 +31,7 @@ TARGETS: Final = (
     Target("settings", settings.prepare, 1_000),
     Target("tokens", tokens.prepare, 1_500),
     Target("requests", requests.prepare, 8, cpu_s_max=30),
+    Target("kafka-requests", kafka_requests.prepare, 8, cpu_s_max=30),
 )
 RESULTS: Final = Path(__file__).parents[1] / "results" / "fuzz.txt"
 SEEDS_END: Final = 2**62

@@ -12,15 +12,17 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from google.protobuf import descriptor_pool, message_factory
 
+from jepsen_like.access.policy import with_key
+from jepsen_like.kafka_wire import STREAM
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.disk import SimDisk
 from jepsen_like.sim.ports.fabric import Fabric, NetworkConditions
 from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import Scheduler
-from replication.ports import CallFailed, Ports, StatusCode
+from replication.ports import CallFailed, ClientStream, Ports, StatusCode
 from streamlog.access.ports import AccessPorts
 from streamlog.model.access import scram
-from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, new_api_key
+from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
 from streamlog.server import health, reflection
 from streamlog.server.node import PUBLIC_SERVICES, build_node
@@ -33,8 +35,10 @@ METHODS: Final = {
     for method in descriptor_pool.Default().FindServiceByName(service).methods
 }
 """Descriptors of all that clients can call."""
+_KAFKA_ADDRESS: Final = "node:9094"
 _CONFIG: Final = NodeConfig(
     bind="node:9092",
+    listeners=(ListenerConfig("kafka", KAFKA, _KAFKA_ADDRESS, _KAFKA_ADDRESS),),
     bootstrap=True,
     insecure=True,
     authentication="required",
@@ -47,6 +51,8 @@ CREDENTIAL: Final = scram.derive(*_PASSWORD)
 _SALTED: Final = scram.salted_password(*_PASSWORD)
 _SILENCE_S: Final = 0.05
 """Of a stream, until the client sends its next message or hangs up."""
+_HELD_S: Final = 4
+"""A Kafka request without an answer by then is taken to wait rightly, as a long poll does."""
 _PATIENCE_S: Final = 60
 
 
@@ -85,7 +91,7 @@ class ClosedNode:
         """`verify_jwt`: as in `AccessPorts`."""
         self._scheduler = scheduler = Scheduler(0)
         self._loop, self._errors = scheduler.new_loop("node"), _defects().errors
-        fabric = Fabric(scheduler, NetworkConditions(spike_probability=0))
+        self._fabric = fabric = Fabric(scheduler, NetworkConditions(spike_probability=0))
         fabric.on_handler_error = lambda _host, _method, error: self._errors.append(error)
         network = SimNetwork(fabric, "node", self._loop, node_id=1)
         self._ports = Ports(SimClock(self._loop), SimDisk(), network, scheduler.random("node"))
@@ -93,9 +99,14 @@ class ClosedNode:
         self._channel = SimNetwork(fabric, "client", self._loop).connect(_CONFIG.bind)
         self.start()
         self.admin = self.log_in()
-        key, token = new_api_key("alice", bytes(range(API_KEY_RANDOM_BYTES)))
-        self.alice = f"Bearer {token}"
-        self.ask("AlterAccess", put=[{"user": {"name": "alice"}}, {"api_key": asdict(key)}])
+        self.ask("AlterAccess", put=[{"user": {"name": "alice"}}])
+        self.alice = self.new_key("alice")
+
+    def new_key(self, user: str) -> str:
+        """The authorization of an API key."""
+        key, credential = with_key(user)
+        self.ask("AlterAccess", put=[{"api_key": asdict(key)}])
+        return f"Bearer {credential.security.token}"
 
     def start(self) -> None:
         """With what is on the disk."""
@@ -125,13 +136,37 @@ class ClosedNode:
         try:
             answer = self._run(self._call(method, requests, authorization))
             # The scheduler keeps cancelled timers until they are due, so time must pass.
-            self._run(asyncio.sleep(_SILENCE_S))
+            self.wait(_SILENCE_S)
             assert answer.code not in {StatusCode.INTERNAL, StatusCode.UNKNOWN}, answer
             assert not any(b"INTERNAL_ERROR" in each for each in answer.messages), answer
         except Exception as error:
             error.add_note(f"{method} by {authorization!r:.200}: {requests!r:.1000}")
             raise
         return answer
+
+    def connect_kafka(self) -> ClientStream:
+        """From a new host, since the log does not repeat itself for one."""
+        network = SimNetwork(self._fabric, f"client{len(self._fabric.processes)}", self._loop)
+        return network.connect(_KAFKA_ADDRESS).stream(STREAM)
+
+    def exchange(self, stream: ClientStream, frame: bytes) -> bytes | None:
+        """The answer to a Kafka request; empty if none came, None if the connection was closed."""
+
+        async def exchanged() -> bytes | None:
+            await stream.send(frame)
+            with suppress(TimeoutError):
+                return await asyncio.wait_for(stream.receive(), _HELD_S)
+            return b""
+
+        try:
+            return self._run(exchanged())
+        except Exception as error:
+            error.add_note(f"{frame!r:.1000}")
+            raise
+
+    def wait(self, seconds: float) -> None:
+        """Of virtual time."""
+        self._run(asyncio.sleep(seconds))
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         result = self._scheduler.complete(self._loop.create_task(work), _PATIENCE_S)

@@ -26,7 +26,7 @@ from streamlog.cluster.metadata.checks import PARTITIONS_PER_TOPIC_MAX
 CALLS: Final = 120
 _FOR_ANYBODY: Final = ("Login", "Check")
 _FREQUENT: Final = ("Produce", "ListOffsets", "Subscribe", "Membership", "AlterAccess")
-_PARTITIONS_MAX: Final = 16
+PARTITIONS_MAX: Final = 16
 """More are only validated: thousands take their time rightly."""
 
 
@@ -37,9 +37,7 @@ def prepare() -> Check:
 
 def _check(lasting: ClosedNode, rng: Random) -> Iterator[str]:
     node = ClosedNode()
-    topic_ids = {name: _fill(node, name) for name in ("shared", "private")}
-    grants = [{"acl": _acl(kind, "shared")} for kind in ("TOPIC", "GROUP")]
-    node.ask("AlterAccess", put=grants)
+    topic_ids = fill(node)
     # Alice comes before admin, who may give her any right.
     callers = sorted(rng.choices(("nobody", "alice", "admin"), (1, 2, 3), k=CALLS), reverse=True)
     for caller in callers:
@@ -56,6 +54,13 @@ def _check(lasting: ClosedNode, rng: Random) -> Iterator[str]:
     node.stop()
     node.start()
     node.stop()
+
+
+def fill(node: ClosedNode) -> dict[str, int]:
+    """Ids of the topics "shared", on which and whose group alice has all rights, and "private"."""
+    topic_ids = {name: _fill(node, name) for name in ("shared", "private")}
+    node.ask("AlterAccess", put=[{"acl": _acl(kind, "shared")} for kind in ("TOPIC", "GROUP")])
+    return topic_ids
 
 
 def _fill(node: ClosedNode, name: str) -> int:
@@ -88,7 +93,7 @@ def _requests(rng: Random, method: str, name: str, topic_id: int) -> list[bytes]
     if method in {"CreateTopic", "AddPartitions"}:
         with suppress(DecodeError):
             count = samples[0].FromString(requests[0]).partition_count
-            if _PARTITIONS_MAX < count <= PARTITIONS_PER_TOPIC_MAX:
+            if PARTITIONS_MAX < count <= PARTITIONS_PER_TOPIC_MAX:
                 requests[0] += request_of(method, {"validate_only": True}).SerializeToString()
     return requests
 

@@ -1,0 +1,64 @@
+"""A client's side of Kafka's protocol on the simulated network. Records are aiokafka's work."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import google_crc32c
+from aiokafka.record.default_records import DefaultRecordBatchBuilder
+from aiokafka.record.memory_records import MemoryRecords
+
+from streamlog.kafka.codec import Message, decode
+from streamlog.kafka.connection import SERVICE
+from streamlog.kafka.messages.api_versions import ApiVersionsResponse
+from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
+from streamlog.kafka.messages.sasl_handshake import SaslHandshakeRequest
+from streamlog.kafka.service import METHOD
+
+STREAM: Final = f"/{SERVICE}/{METHOD}"
+COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
+NO_PRODUCER: Final = (-1, -1, -1)
+
+
+def login_requests(token: str) -> list[Message]:
+    """With an API key."""
+    bearer = f"n,,\x01auth=Bearer {token}\x01\x01".encode()
+    return [SaslHandshakeRequest("OAUTHBEARER"), SaslAuthenticateRequest(bearer)]
+
+
+def response_of(request: Message, version: int, frame: bytes) -> Any:
+    """Raises Malformed."""
+    name = type(request).__name__.replace("Request", "Response")
+    kind = getattr(sys.modules[request.__module__], name)
+    version = version if version in kind.VERSIONS else 0
+    has_tags = version in kind.FLEXIBLE and kind is not ApiVersionsResponse
+    return decode(kind, version, frame, 4 + has_tags)
+
+
+def batch_of(
+    values: Sequence[bytes], compression: str, timestamp_ms: int, producer: tuple[int, int, int]
+) -> bytes:
+    """`producer`: id, epoch and sequence."""
+    builder = DefaultRecordBatchBuilder(2, COMPRESSIONS.index(compression), 0, *producer, 1 << 30)
+    for number, value in enumerate(values):
+        builder.append(number, timestamp_ms, None, value, [])
+    batch = builder.build()
+    if COMPRESSIONS[batch[22]] == "gzip":
+        batch[65:69] = bytes(4)  # The real time, which no seed decides.
+    return with_crc(bytes(batch))
+
+
+def with_crc(batch: bytes) -> bytes:
+    """A changed batch whose checksum fits again."""
+    return batch[:17] + int(google_crc32c.value(batch[21:])).to_bytes(4) + batch[21:]
+
+
+def values_of(batches: bytes) -> Iterator[tuple[int, bytes | None]]:
+    """With their offsets."""
+    reader = MemoryRecords(batches)
+    while batch := reader.next_batch():
+        if not batch.validate_crc():
+            raise ValueError("a fetched batch has a wrong CRC")
+        yield from ((record.offset, record.value) for record in batch)

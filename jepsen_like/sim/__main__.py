@@ -31,6 +31,7 @@ def main() -> int:
         help=f"time to shrink a failing seed, 0: not at all (default {WITHIN_S:.0f})",
     )
     parser.add_argument("--closed", action="store_true", help="only seeds of closed clusters")
+    parser.add_argument("--kafka", action="store_true", help="only seeds with Kafka's clients")
     one = parser.add_argument_group("one seed, maybe with less of it")
     one.add_argument("--seed", type=int, help="run it twice and print its trace")
     one.add_argument("--shrink", type=int, metavar="SEED", help="shrink a failing seed")
@@ -73,11 +74,12 @@ def main() -> int:
         return 0 if run_twice(arguments.seed, narrowing, arguments.history) else 1
     if narrowing != Narrowing():
         parser.error("a seed is narrowed: give --seed")
-    start, processes, closed = arguments.start, arguments.processes, arguments.closed
+    start, processes = arguments.start, arguments.processes
+    only = [name for name in ("closed", "kafka") if getattr(arguments, name)]
     if arguments.minutes is not None:
-        green = run_for(start, arguments.minutes, processes, shrink_s=shrink_s, closed=closed)
+        green = run_for(start, arguments.minutes, processes, shrink_s=shrink_s, only=only)
     else:
-        green = run_many(start, arguments.seeds, processes, shrink_s=shrink_s, closed=closed)
+        green = run_many(start, arguments.seeds, processes, shrink_s=shrink_s, only=only)
     return 0 if green else 1
 
 

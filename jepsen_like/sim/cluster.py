@@ -28,12 +28,14 @@ from replication.ports import Ports
 from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
 from streamlog.server.member import Member
 from streamlog.server.metrics.counters import NodeCounters
 from streamlog.storage.identity import IdentityRefused
 
 PORT: Final = 9092
+KAFKA_PORT: Final = 19_092
 REFUSALS: Final = (ReplicationError, StreamlogError, IdentityRefused)
 """With these a node says that it will not go on, and why; `streamlog server` prints them."""
 DISK_ERRORS: Final = (*REFUSALS, OSError)
@@ -415,6 +417,10 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
     )
+    if options.kafka:
+        address = f"node{number}:{KAFKA_PORT}"
+        listener = ListenerConfig("kafka", KAFKA, address, address)
+        config = replace(config, listeners=(listener,), rack=f"rack{number}")
     if options.closed:
         return replace(config, authentication="required", session_lifetime_ms=SESSION_LIFETIME_MS)
     return config

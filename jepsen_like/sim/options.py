@@ -47,6 +47,10 @@ CERTIFICATE_FAULTS: Final = ("expired certificate", "foreign certificate", "rota
 CLOSED: Final = range(75, 100)
 """Of each hundred seeds, those whose cluster is closed."""
 
+KAFKA: Final = (*range(31, 40), *range(65, 75), *range(84, 90))
+"""Of each hundred seeds, those with Kafka's clients: a quarter, also of the closed ones and of CI's,
+and none that a planted bug of other code is looked for with."""
+
 OPERATORS: Final = (
     "move partition",
     "change factor",
@@ -104,6 +108,8 @@ WITNESSED: Final = (
     "refused, disk full",
     "handshake failed",
     "refused, no right",
+    "Kafka batch retried",
+    "Kafka epoch raised",
     *CHANGES,
 )
 """What faults lead to, as the network and the nodes count it, and changes of access."""
@@ -183,6 +189,10 @@ class SimOptions:
     """Clients that contend for the end of a partition of their own; see `contention`."""
     closed: bool = False
     """Clients log in, and rights and certificates change; see `users`."""
+    kafka: bool = False
+    """Nodes have a Kafka listener and a rack; every other producer and consumer is Kafka's."""
+    reader_rack: str = ""
+    """Of the consumers of both protocols."""
     without: tuple[str, ...] = ()
     """Of `faults`, those that are switched off: their strikes do nothing."""
     strikes_max: int | None = None
@@ -233,7 +243,7 @@ def draw_options(seed: int) -> SimOptions:
     heartbeat_ms = draw.one("heartbeat", [30, 50, 100])
     load_ms = draw.one("load", [8_000.0, 12_000.0])
     records = draw.one("records", [200, 300, 400])
-    closed = seed % 100 in CLOSED
+    closed, kafka = seed % 100 in CLOSED, seed % 100 in KAFKA
     faults = _draw_faults(draw, nodes)
     if closed and faults:
         faults += (draw.one("certificate fault", CERTIFICATE_FAULTS),)
@@ -248,7 +258,7 @@ def draw_options(seed: int) -> SimOptions:
         fault_length_ms=(20.0, draw.one("fault length", [150.0, 600.0, 1_200.0])),
         load_ms=load_ms,
         producers=draw.one("producers", [2, 3]),
-        consumers=draw.one("consumers", [1, 2]),
+        consumers=2 if kafka else draw.one("consumers", [1, 2]),
         records_per_producer=records,
         record_pause_ms=load_ms / records,
         delay_ms=draw.one("delay", [0.5, 1.0, 5.0]),
@@ -277,6 +287,8 @@ def draw_options(seed: int) -> SimOptions:
         aimed_disk_errors=draw.one("aimed disk errors", [True, *7 * [False]]),
         appenders=draw.one("appenders", [0, 0, 0, 0, 0, 2, 3]),
         closed=closed,
+        kafka=kafka,
+        reader_rack=draw.one("rack", ["", "rack1", f"rack{nodes}"]) if kafka else "",
     )
 
 

@@ -449,6 +449,7 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
     outcome.strikes = {
         **simulation.nemesis.strikes,
         **simulation.cluster.witnessed(),
+        **simulation.workload.witnessed,
         "message lost": counters.messages_lost,
         "message overtaken": counters.messages_overtaken,
         "handshake failed": counters.handshakes_failed,

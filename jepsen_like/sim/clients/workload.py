@@ -1,13 +1,16 @@
 """Clients that work under faults: producers, consumers, and the drain at the end.
 
 They are processes of their own, each with its loop and its host, and use the client library as
-applications do. They never crash: their history is the evidence.
+applications do, or are those of `kafka`. They never crash: their history is the evidence.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -17,6 +20,9 @@ from jepsen_like.checkers.history import Operation
 from jepsen_like.sim.clients.client_adapter import client_environment, logged_in
 from jepsen_like.sim.clients.recorder import Recorder, make_value, name_of
 from jepsen_like.sim.clients.users import credential_of
+from jepsen_like.sim.kafka.client import KafkaClient
+from jepsen_like.sim.kafka.consumer import KafkaConsumer
+from jepsen_like.sim.kafka.producer import KafkaProducer
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.fabric import Fabric
@@ -49,6 +55,7 @@ class Client:
 
     name: str
     loop: SimLoop
+    network: SimNetwork
     environment: Environment
 
 
@@ -67,6 +74,9 @@ class Workload:
     """Answers that only a defect of a node explains."""
     working: bool = True
     """False: consumers end."""
+    witnessed: Counter[str] = field(default_factory=Counter)
+    """By Kafka's clients; see `options.WITNESSED`."""
+    _reset_from: Counter[int] = field(default_factory=Counter)
 
     def client(self, name: str, user: str = "") -> Client:
         """A new client process; in a closed cluster it logs in as `user`."""
@@ -77,7 +87,7 @@ class Workload:
         environment = client_environment(network, SimClock(loop), rng)
         if user:
             environment = logged_in(environment, credential_of(self.options, user))
-        return Client(name, loop, environment)
+        return Client(name, loop, network, environment)
 
     def create_topic(self) -> asyncio.Task[None]:
         """Make the topic, as soon as the cluster can."""
@@ -92,8 +102,8 @@ class Workload:
             idempotent = number == 0 or rng.random() < 0.6
             name = f"{'sure' if idempotent else 'plain'}{number}"
             client = self.client(name, "writer")
-            work = self._produce(client, idempotent=idempotent)
-            tasks.append(client.loop.create_task(work))
+            produce = self._produce_by_kafka if self._speaks_kafka(number) else self._produce
+            tasks.append(client.loop.create_task(produce(client, idempotent=idempotent)))
         return tasks
 
     def start_consumers(self) -> list[asyncio.Task[None]]:
@@ -101,7 +111,8 @@ class Workload:
         tasks = []
         for number in range(self.options.consumers):
             client = self.client(f"consumer{number}", "reader")
-            tasks.append(client.loop.create_task(self._consume(client)))
+            consume = self._consume_by_kafka if self._speaks_kafka(number) else self._consume
+            tasks.append(client.loop.create_task(consume(client)))
         return tasks
 
     def probe(self) -> asyncio.Task[None]:
@@ -117,6 +128,15 @@ class Workload:
 
     def _bootstrap(self) -> str:
         return ",".join(self.addresses)
+
+    def _speaks_kafka(self, number: int) -> bool:
+        return self.options.kafka and number % 2 == 0
+
+    def _kafka(self, client: Client, user: str) -> KafkaClient:
+        rng = self.scheduler.random(f"{client.name} kafka")
+        kafka = KafkaClient(client.network, self.options, user, rng)
+        self.trace.add(client.name, f"acts as {'Java' if kafka.is_java else 'librdkafka'}")
+        return kafka
 
     # Administration.
 
@@ -152,7 +172,6 @@ class Workload:
     # Producing.
 
     async def _produce(self, client: Client, *, idempotent: bool) -> None:
-        options = self.options
         rng = self.scheduler.random(f"{client.name} load")
         producer = Producer(
             self._bootstrap(),
@@ -167,6 +186,26 @@ class Workload:
             environment=client.environment,
         )
         await producer.start()
+        await self._send_all(client, rng, partial(self._send, producer), idempotent=idempotent)
+        await producer.close()
+
+    async def _produce_by_kafka(self, client: Client, *, idempotent: bool) -> None:
+        rng, kafka = self.scheduler.random(f"{client.name} load"), self._kafka(client, "writer")
+        producer = KafkaProducer(kafka, self.recorder, self.witnessed, idempotent=idempotent)
+        running = client.loop.create_task(producer.run())
+        await self._send_all(client, rng, producer.send, idempotent=idempotent)
+        producer.close()
+        await running
+
+    async def _send_all(
+        self,
+        client: Client,
+        rng: random.Random,
+        send: Callable[[Operation, bytes], Awaitable[None]],
+        *,
+        idempotent: bool,
+    ) -> None:
+        options = self.options
         numbers = [0] * options.partitions
         pause_s = options.record_pause_ms / 1000
         for _ in range(options.records_per_producer):
@@ -184,10 +223,9 @@ class Workload:
                 number=number,
                 idempotent=idempotent,
             )
-            await self._send(producer, invoked, value)
+            await send(invoked, value)
             if rng.random() < 0.5:  # bursts and pauses
                 await asyncio.sleep(4 * pause_s * rng.random())
-        await producer.close()
 
     async def _send(self, producer: Producer, invoked: Operation, value: bytes) -> None:
         """Hand one record over; its end is recorded when it is known."""
@@ -302,6 +340,11 @@ class Workload:
                     self._assigned(client.name, number, offset)
                 await asyncio.sleep(0.05 * rng.random())
 
+    async def _consume_by_kafka(self, client: Client) -> None:
+        consumer = KafkaConsumer(self._kafka(client, "reader"), self.recorder, self.witnessed)
+        await consumer.run(lambda: self.working)
+        self._reset_from |= consumer.reset_from
+
     def _assigned(self, process: str, number: int, offset: int) -> None:
         invoked = self.recorder.invoke(process, "assign", number)
         self.recorder.ok(invoked, offset=offset)
@@ -325,6 +368,8 @@ class Workload:
         if any(starts.values()) and not self.options.retention_bytes:
             self.defects.append(f"records were deleted that are seconds old: {starts}")
         for operation, pair in zip(invoked, pairs, strict=True):
+            if (end := self._reset_from[pair.partition]) > starts[pair]:
+                self.defects.append(f"offset {end - 1} of {pair} is kept, and was out of range")
             drained = tuple(got[operation.partition])
             self.recorder.ok(operation, offset=starts[pair], records=drained)
 

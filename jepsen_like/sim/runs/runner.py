@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ProcessPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -158,11 +158,11 @@ class Totals:
 
 
 def run_many(
-    start: int, count: int, processes: int, *, shrink_s: float, closed: bool = False
+    start: int, count: int, processes: int, *, shrink_s: float, only: Sequence[str] = ()
 ) -> bool:
     """Run seeds, print each failure as it comes, the first ones when they are shrunk, each within
     `shrink_s` seconds, and a summary; True when all are green."""
-    seeds = itertools.islice(_seeds(start, closed=closed), count)
+    seeds = itertools.islice(_seeds(start, only), count)
     totals = _run_all(seeds, processes, math.inf, shrink_s)
     print(totals)
     print(_result_line(start, totals))
@@ -170,12 +170,12 @@ def run_many(
 
 
 def run_for(
-    start: int, minutes: float, processes: int, *, shrink_s: float, closed: bool = False
+    start: int, minutes: float, processes: int, *, shrink_s: float, only: Sequence[str] = ()
 ) -> bool:
     """Run seeds from `start` on for so long, and add a line to the results; as `run_many`."""
-    totals = _run_all(_seeds(start, closed=closed), processes, 60 * minutes, shrink_s)
+    totals = _run_all(_seeds(start, only), processes, 60 * minutes, shrink_s)
     print(totals)
-    line = _result_line(start, totals) + (" | closed seeds only" if closed else "")
+    line = _result_line(start, totals) + (f" | {' '.join(only)} seeds only" if only else "")
     print(line)
     record(RESULTS, line)
     return totals.green
@@ -188,8 +188,10 @@ def record(results: Path, line: str) -> None:
         file.write(f"{time.strftime('%Y-%m-%d', time.gmtime())} {_commit()} {line}\n")
 
 
-def _seeds(start: int, *, closed: bool) -> Iterator[int]:
-    return (seed for seed in itertools.count(start) if not closed or draw_options(seed).closed)
+def _seeds(start: int, only: Sequence[str]) -> Iterator[int]:
+    """Those in which all options of these names are on."""
+    drawn = map(draw_options, itertools.count(start))
+    return (options.seed for options in drawn if all(getattr(options, name) for name in only))
 
 
 def _run_all(seeds: Iterable[int], processes: int, within_s: float, shrink_s: float) -> Totals:

@@ -76,6 +76,14 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     return b"".join(parts)
 
 
+def encode_item(item: object, message: type[Message], version: int) -> bytes:
+    """A structure in an array of that message, where these bytes may stand in its place."""
+    parts: list[bytes] = []
+    kind: type = type(item)
+    _structure(kind, version, version in message.FLEXIBLE)[1](parts.append, item)
+    return b"".join(parts)
+
+
 def decode(kind: type[MessageT], version: int, data: bytes, at: int = 0) -> MessageT:
     """What follows the message is ignored, as by Kafka. Raises Malformed."""
     return Reader(data, at).message(kind, version)
@@ -153,6 +161,9 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
         return value
 
     def write(put: _Put, value: object) -> None:
+        if type(value) is bytes:
+            put(value)
+            return
         for name, _, write_field in steps:
             write_field(put, getattr(value, name))
         if flexible:

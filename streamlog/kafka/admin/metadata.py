@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from replication.types import NodeId
 from streamlog.broker.leaders import known_leader
@@ -14,6 +14,7 @@ from streamlog.cluster.metadata.state import Partition, Topic
 from streamlog.kafka.admin.replicas import adding_nodes, all_nodes
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.authorized_operations import authorized_operations
+from streamlog.kafka.codec import encode_item
 from streamlog.kafka.errors import ErrorCode, code_of
 from streamlog.kafka.messages.describe_cluster import (
     DescribeClusterBroker,
@@ -85,6 +86,7 @@ class _Answer:
         self._reachable = {node_id for node_id, *_ in self._brokers}
         self._live = self._host.live_nodes()
         self._entries = 0
+        self._encoded: dict[tuple[int, ...], bytes] = {}
         self._creates = (
             parts.settings.now.auto_create_topics
             and request.body.allow_auto_topic_creation
@@ -147,7 +149,7 @@ class _Answer:
             name=topic.name,
             topic_id=uuid_of(self._view, topic.topic_id),
             is_internal=is_internal(topic.name),
-            partitions=[await self._partition(each) for each in topic.partitions],
+            partitions=await self._partitions(topic),
         )
         if self._request.body.include_topic_authorized_operations:
             answer.topic_authorized_operations = authorized_operations(
@@ -155,10 +157,23 @@ class _Answer:
             )
         return answer
 
-    async def _partition(self, partition: Partition) -> MetadataResponsePartition:
-        await self._count_entry()
-        leader = known_leader(self._host, self._node_id, partition.group_id, self._live)
-        leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
+    async def _partitions(self, topic: Topic) -> list[Any]:
+        """Encoded. Those of one leader and the same nodes differ only in their number."""
+        encoded = []
+        for partition in topic.partitions:
+            await self._count_entry()
+            leader = known_leader(self._host, self._node_id, partition.group_id, self._live)
+            leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
+            nodes = [each.node_id for each in partition.replicas]
+            alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
+            if (data := self._encoded.get(alike)) is None:
+                item = self._partition(partition, leader_id)
+                data = encode_item(item, MetadataResponse, self._request.version)
+                self._encoded[alike] = data
+            encoded.append(data[:2] + partition.number.to_bytes(4) + data[6:])
+        return encoded
+
+    def _partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
         nodes, adding = all_nodes(partition), adding_nodes(partition)
         in_sync = self._live.difference(adding) | {leader_id} if adding else self._live
         return MetadataResponsePartition(

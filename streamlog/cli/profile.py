@@ -61,6 +61,7 @@ def create(
     key_file: Annotated[str | None, security.option("key_file")] = None,
     user: Annotated[str | None, security.option("user")] = None,
     password_file: Annotated[str | None, security.option("password_file")] = None,
+    mechanism: Annotated[str | None, security.option("mechanism")] = None,
     token_file: Annotated[str | None, security.option("token_file")] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:

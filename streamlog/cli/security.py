@@ -23,6 +23,7 @@ MEANINGS: Final = {
     "key_file": "Its key.",
     "user": "Who logs in with a password.",
     "password_file": "Holds the password. Default: ask at the terminal.",
+    "mechanism": "Of the password: SCRAM-SHA-256 (default) or SCRAM-SHA-512.",
     "token_file": "Holds an API key or a JWT.",
 }
 
@@ -34,7 +35,7 @@ def flag_of(key: str) -> str:
 
 def option(key: str, *flags: str, hidden: bool = False) -> Any:
     """That option, for typer."""
-    metavar = {"tls": None, "user": "NAME"}.get(key, "FILE")
+    metavar = {"tls": None, "user": "NAME", "mechanism": "NAME"}.get(key, "FILE")
     flags = flags or (flag_of(key),)
     return typer.Option(*flags, metavar=metavar, help=MEANINGS[key], hidden=hidden)
 

@@ -15,7 +15,7 @@ File = str | os.PathLike[str]
 TokenFunction = Callable[[], str | Awaitable[str]]
 
 FILES: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
-PUBLIC: Final = ("tls", "user", *FILES)
+PUBLIC: Final = ("tls", "user", "mechanism", *FILES)
 """What may stand in a variable or an option: no secret itself."""
 TOKEN_CHARACTERS_MAX: Final = 16_000
 _TOKEN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")

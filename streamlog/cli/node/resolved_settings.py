@@ -50,6 +50,7 @@ OTHER_VARIABLES: Final = frozenset(
         "KEY_FILE",
         "USER",
         "PASSWORD_FILE",
+        "MECHANISM",
         "TOKEN_FILE",
         "NODE_CERTS_DIR",
     )

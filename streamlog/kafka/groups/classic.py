@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from functools import partial
 from typing import Any, Final
-from uuid import UUID
 
 from consumer_groups.commands import ClassicJoin, ClassicLeave, ClassicSync, Leave
 from consumer_groups.coordinator.checks import check_range
@@ -113,10 +112,10 @@ class ClassicMembers:
     def _member_info(self, request: Request[JoinGroupRequest]) -> MemberInfo:
         body, call = request.body, request.call
         client_id, instance_id = _printable(call.client_id), body.group_instance_id or ""
-        unique = UUID(int=self._parts.random.getrandbits(128), version=4)
+        unique = self._parts.random.getrandbits(128)
         rebalance_ms = body.rebalance_timeout_ms if request.version else body.session_timeout_ms
         return MemberInfo(
-            MemberId(body.member_id or f"{instance_id or client_id}-{unique}"),
+            MemberId(body.member_id or f"{instance_id or client_id}-{unique:032x}"),
             subscription_of(body, call.permit),
             InstanceId(instance_id),
             client_id,

@@ -444,6 +444,7 @@ class Group(ReplicaDriver):
         self.node.counters.installs_received += 1
         self._note(lambda observer: observer.log_replaced())
         log = self.log
+        self.commit_end = min(self.commit_end, log.end.end)  # A forced recovery may have lost some.
         self.step(
             LogInstalled(
                 log.start,

@@ -52,8 +52,8 @@ class ReplicationSettings:
     commit_flush_ms: float = 4.0
     """How long followers may stay uninformed of a commit when no entries go out."""
     data_commit_flush_ms: float = 50.0
-    """The same for all groups but the metadata. Their followers serve nobody, and
-    by then the next entries have mostly told it."""
+    """The same for all groups but the metadata. By then the next entries have mostly told it; only
+    readers at followers wait for it."""
     retry_interval_ms: float = 400.0
     """A probe without an answer is repeated after this."""
     elections_per_second: float = 1_000.0

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 from google.protobuf.message import Message
@@ -25,6 +26,7 @@ from replication.ports import (
     Worker,
 )
 from replication.transport.tasks import TaskOwner
+from streamlog.broker import watermarks
 from streamlog.broker.access_service import AccessService
 from streamlog.broker.admin import AdminService
 from streamlog.broker.budget import ByteBudget
@@ -40,6 +42,7 @@ from streamlog.broker.offsets import list_offsets
 from streamlog.broker.operations import OperationsService
 from streamlog.broker.partitions import Partitions
 from streamlog.broker.produce import ProduceService
+from streamlog.broker.racks import Racks
 from streamlog.broker.recovery import RecoveryService
 from streamlog.broker.replicas import ReplicaService
 from streamlog.broker.retention import Retention
@@ -80,6 +83,7 @@ class Broker:
         group_watch: GroupWatch,
         settings: LiveSettings,
         access: AccessService,
+        tasks: TaskOwner,
     ) -> None:
         self._access = access
         self._retention = retention
@@ -91,13 +95,14 @@ class Broker:
         self.group_watch = group_watch
         """To be looked at."""
         self._settings = settings
-        self._tasks = TaskOwner(self._task_failed)
+        self._tasks = tasks
         self._metadata = metadata
         self._admin = admin
         self._produce = produce
         self._fetch = fetch
         self.produce_budget, self.fetch_budget = produce.node_budget, fetch.disk_budget
-        """Of the node: all protocols share them, as they do the next two."""
+        """Of the node: all protocols share them, as they do the next three."""
+        self.racks = fetch.racks
         self.conversions = fetch.conversions
         self.partitions = partitions
         self._cluster = cluster
@@ -121,9 +126,6 @@ class Broker:
         self._open = False
         await self._tasks.stop()
         await self.group_watch.close()
-
-    def _task_failed(self, error: BaseException) -> None:
-        _LOG.error("broker_task_failed", exc_info=error)
 
     def services(self) -> list[Service]:
         """For the listener."""
@@ -198,6 +200,12 @@ class Broker:
             ),
             self._group_service(),
             self._access_service(),
+            Service(
+                watermarks.SERVICE,
+                {},
+                {"Watermarks": self._stream(partial(watermarks.serve_watermarks, self.partitions))},
+                nodes_only=True,
+            ),
         ]
 
     def _access_service(self) -> Service:
@@ -351,8 +359,10 @@ def build_broker(
         config.connection_inflight_bytes,
         counters,
     )
+    tasks = TaskOwner(lambda error: _LOG.error("broker_task_failed", exc_info=error))
+    racks = Racks(config.node_id, cluster.view, group_host, network, tasks)
     fetch = FetchService(
-        partitions, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes, worker
+        partitions, racks, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes, worker
     )
 
     def rebudget(now: NodeConfig) -> None:
@@ -381,4 +391,5 @@ def build_broker(
         ),
         settings,
         AccessService(cluster, config.authentication, login),
+        tasks,
     )

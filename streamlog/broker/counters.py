@@ -28,6 +28,7 @@ class TopicCounters:
     fetched_records: int = 0
     """Offsets that readers moved on by; a control entry counts as one."""
     fetched_bytes: int = 0
+    follower_fetched_bytes: int = 0
 
     def acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
         """Count a batch."""
@@ -38,11 +39,13 @@ class TopicCounters:
             self.produced_records += records
             self.produced_bytes += size_bytes
 
-    def fetched(self, records: int, size_bytes: int) -> None:
+    def fetched(self, records: int, size_bytes: int, *, as_follower: bool) -> None:
         """Count a response."""
         self.fetch_responses += 1
         self.fetched_records += records
         self.fetched_bytes += size_bytes
+        if as_follower:
+            self.follower_fetched_bytes += size_bytes
 
 
 class BrokerCounters:

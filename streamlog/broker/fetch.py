@@ -14,6 +14,7 @@ Invariants:
 - A stream that is behind gives way to appends (`fetch_pace`).
 - A partition whose leader moved, whose offset is out of range, or that may not be read any more, gets
   one error and leaves the stream; the others go on.
+- A follower (`racks`) has one error for all that it can not serve: go to the leader.
 - A session holds no timer and runs no code while its partitions are idle, apart from the one that
   ends a wait for `min_bytes`.
 """
@@ -36,6 +37,9 @@ from streamlog.broker.error_mapping import parse, to_proto
 from streamlog.broker.fetch_pace import FetchPace
 from streamlog.broker.partition import Partition, Run
 from streamlog.broker.partitions import Partitions
+from streamlog.broker.racks import Racks, Redirects
+from streamlog.broker.watermarks import Follower
+from streamlog.cluster.metadata.checks import RACK_CHARACTERS_MAX
 from streamlog.model.batch import FORMAT_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import log_service_pb2
@@ -63,6 +67,10 @@ class _Cursor:
     offset: Offset
     epoch: int
     max_bytes: int
+    rack: str
+    follower: Follower | None = None
+    confirmed: asyncio.Future[None] | None = None
+    """Done when the follower has asked its leader."""
     queued: bool = False
     """It is in the session's ready queue."""
     overdue: bool = False
@@ -80,6 +88,7 @@ class FetchService:
     def __init__(
         self,
         partitions: Partitions,
+        racks: Racks,
         disk_budget: ByteBudget,
         counters: BrokerCounters,
         appended_bytes: Callable[[], int] = lambda: 0,
@@ -87,6 +96,7 @@ class FetchService:
     ) -> None:
         self.conversions = Conversions(worker or Worker())
         self.partitions = partitions
+        self.racks = racks
         self.counters = counters
         self.appended_bytes = appended_bytes
         self.disk_budget = disk_budget
@@ -100,6 +110,7 @@ class FetchService:
 class _FetchSession:
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
         self._partitions = service.partitions.for_call(stream.call)
+        self._racks, self._redirects = service.racks, Redirects()
         self._disk_budget = service.disk_budget
         self._conversions = service.conversions
         self._counters = service.counters
@@ -139,16 +150,17 @@ class _FetchSession:
             self._min_bytes = _in_range("min_bytes", request.min_bytes, 0, MIN_BYTES_MAX)
         if request.HasField("max_wait_ms"):
             self._max_wait_ms = _in_range("max_wait_ms", request.max_wait_ms, 0, MAX_WAIT_MS_MAX)
+        _in_range("the length of rack", len(request.rack), 0, RACK_CHARACTERS_MAX)
         for removal in request.removals:
             cursor = self._cursors.get((removal.topic_id, removal.partition))
             if cursor is not None:
                 self._drop(cursor)
         for wanted in request.partitions:
-            self._add(wanted)
+            self._add(wanted, request.rack)
         self._credit = min(self._credit + request.credit_bytes, CREDIT_BYTES_MAX)
         self._wake.set()
 
-    def _add(self, wanted: log_service_pb2.FetchPartition) -> None:
+    def _add(self, wanted: log_service_pb2.FetchPartition, rack: str) -> None:
         key = (wanted.topic_id, wanted.partition)
         old = self._cursors.get(key)
         if old is not None:
@@ -166,11 +178,17 @@ class _FetchSession:
             max_bytes = RESPONSE_BYTES_DEFAULT
             if wanted.max_bytes:
                 max_bytes = _in_range("max_bytes", wanted.max_bytes, 1, RESPONSE_BYTES_MAX)
-            partition = self._partitions.find_leader(*key)
+            followed = self._racks.follow(self._partitions.find(*key), rack) if rack else None
+            partition = followed[0].partition if followed else self._partitions.find_leader(*key)
         except StreamlogError as error:
             self._fail(key, wanted.session_epoch, error)
             return
-        cursor = _Cursor(key, partition, Offset(wanted.offset), wanted.session_epoch, max_bytes)
+        cursor = _Cursor(
+            key, partition, Offset(wanted.offset), wanted.session_epoch, max_bytes, rack
+        )
+        if followed:
+            cursor.follower, cursor.confirmed = followed
+            cursor.confirmed.add_done_callback(lambda _: self._queue(cursor))
         self._cursors[key] = cursor
         self._by_partition[partition] = cursor
         partition.watch(self._partition_changed)
@@ -241,10 +259,8 @@ class _FetchSession:
             return
         partition = cursor.partition
         try:
-            if not partition.leads:
-                raise self._partitions.not_leading(partition)
-            if not partition.has_more(cursor.offset):
-                return  # A later commit wakes it.
+            if not self._has_more(cursor):
+                return
             paced = self._pace.limit(cursor.max_bytes)
             limit = min(paced, max(self._credit, 1))
             frames, cursor.from_disk = cursor.from_disk, None
@@ -268,20 +284,41 @@ class _FetchSession:
             topic_id=cursor.key[0],
             partition=cursor.key[1],
             session_epoch=cursor.epoch,
-            high_watermark=partition.readable_end,
+            high_watermark=max(
+                partition.readable_end, cursor.follower.end if cursor.follower else 0
+            ),
             log_start_offset=partition.start,
             next_offset=run.next_offset,
             leader_term=partition.group.term,
         )
         message = frames + response.SerializeToString()
         self._credit -= len(message)
-        self._counters.topic(cursor.key[0]).fetched(run.records, len(frames))
+        self._counters.topic(cursor.key[0]).fetched(
+            run.records, len(frames), as_follower=bool(cursor.follower)
+        )
         cursor.offset = run.next_offset
         cursor.overdue = False
         await self._stream.send(message)
         if self._cursors.get(cursor.key) is cursor and run.next_offset < partition.readable_end:
             self._queue(cursor)
             await self._pace.sent(len(message))
+
+    def _has_more(self, cursor: _Cursor) -> bool:
+        """Here and now; else it is woken later, or was redirected. Raises why it must leave."""
+        partition, offset, rack = cursor.partition, cursor.offset, cursor.rack
+        if cursor.confirmed and not cursor.confirmed.done():
+            return False
+        follower, listener = cursor.follower, self._partitions.listener
+        if not (self._racks.serves(follower, offset, rack) if follower else partition.leads):
+            raise self._partitions.not_leading(partition)
+        has_more = partition.has_more(offset)
+        if rack and (
+            node := self._racks.redirect(partition, offset, rack, listener, self._redirects)
+        ):
+            self._drop(cursor)
+            self._leave(cursor.key, cursor.epoch).follower_address = node.address_at(listener)
+            return False
+        return has_more
 
     def _read_beside(self, cursor: _Cursor, limit: int, stored: bytes | None = None) -> None:
         """Read, unless the frames are given, and convert; the cursor is queued again afterwards."""
@@ -325,6 +362,8 @@ class _FetchSession:
     def _refuse(self, cursor: _Cursor, error: StreamlogError | ReplicationError) -> None:
         """Drop the cursor and tell why."""
         self._drop(cursor)
+        if cursor.follower and isinstance(error, ReplicationError):
+            error = self._partitions.not_leading(cursor.partition)
         self._fail(cursor.key, cursor.epoch, self._partitions.explain(cursor.partition, error))
 
     def _waits_for_more(self, cursor: _Cursor, run: Run) -> bool:
@@ -343,12 +382,14 @@ class _FetchSession:
 
     def _fail(self, key: PartitionKey, epoch: int, error: StreamlogError) -> None:
         self._counters.refuse("LogService/Fetch", error.reason.name)
-        self._failures.append(
-            log_service_pb2.FetchResponse(
-                topic_id=key[0], partition=key[1], session_epoch=epoch, error=to_proto(error)
-            )
-        )
+        self._leave(key, epoch).error.CopyFrom(to_proto(error))
+
+    def _leave(self, key: PartitionKey, epoch: int) -> log_service_pb2.FetchResponse:
+        """The last response of a partition, queued; the caller fills in why."""
+        last = log_service_pb2.FetchResponse(topic_id=key[0], partition=key[1], session_epoch=epoch)
+        self._failures.append(last)
         self._wake.set()
+        return last
 
 
 def _in_range(name: str, value: int, low: int, high: int) -> int:

@@ -140,7 +140,7 @@ class Run(NamedTuple):
 
 
 Watcher = Callable[["Partition"], None]
-"""Called, at once and without waiting, when the commit moved or the leadership changed."""
+"""Called, at once and without waiting, when the commit moved or readers may have to leave."""
 
 
 class Partition:
@@ -298,7 +298,7 @@ class Partition:
     async def data_start(self) -> Offset:
         """The offset behind the last deleted record: a reader that stands there has missed only control
         entries. Raises OFFSET_NOT_AVAILABLE."""
-        while (start := self.first_offset()) != self._data_start[0]:
+        while (start := self.first_offset() if self.leads else self.start) != self._data_start[0]:
             try:
                 self._data_start = start, Offset(await self.log.data_end_before(start))
             except (LogCorrupt, OffsetOutOfRange, OSError):
@@ -381,9 +381,15 @@ class Partition:
         """The replica left this node."""
         self.removed = True
         self._fail_waiters(self.group.term)
-        self._notify()
+        self.notify()
 
-    def _notify(self) -> None:
+    @property
+    def is_watched(self) -> bool:
+        """Somebody waits for more."""
+        return bool(self._watchers)
+
+    def notify(self) -> None:
+        """Call the watchers."""
         for watcher in tuple(self._watchers):
             watcher(self)
 
@@ -394,13 +400,13 @@ class Partition:
         del leader
         if role is not Role.LEADER:
             self._fail_waiters(term)
-        self._notify()
+        self.notify()
 
     def leadership_established(self, term: Term) -> None:
         """Refusals judged on earlier terms' entries may be told now."""
         del term
         self._release_waiters()
-        self._notify()
+        self.notify()
 
     def committed(self, end: Offset) -> None:
         """Readers may have `[.., end)` now."""
@@ -408,10 +414,11 @@ class Partition:
         if self._waiters:
             self._release_waiters()
         if self._watchers:
-            self._notify()
+            self.notify()
 
     def log_replaced(self) -> None:
-        """Followers only: nothing here was derived from the log."""
+        """After a forced recovery it may be another below the same start."""
+        self._data_start = (Offset(0), Offset(0))
 
     def membership_changed(self, membership: Membership, committed: bool) -> None:
         """Of no concern to readers and writers."""

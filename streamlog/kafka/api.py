@@ -13,6 +13,7 @@ from replication.group import GroupHost
 from replication.ports import Call, CallFailed, Network, Random, UnaryHandler, Worker
 from streamlog.broker.broker import Broker
 from streamlog.broker.counters import BrokerCounters
+from streamlog.broker.racks import Redirects
 from streamlog.cluster.calls import refusal_of
 from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
@@ -55,6 +56,8 @@ class Request(Generic[MessageT]):
     """What the client library calls itself, if it does."""
     let_next_begin: Callable[[], None]
     """For Produce: the connection's next Produce need not wait until this handler has ended."""
+    redirects: Redirects
+    """For Fetch: of the connection."""
     _methods: Mapping[str, tuple[str, UnaryHandler]]
 
     async def native(self, method: str, request: Protobuf, answer: type[ProtobufT]) -> ProtobufT:

@@ -21,6 +21,7 @@ from streamlog.access.permit import UserPermit
 from streamlog.access.session import Session
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.error_mapping import to_streamlog_error
+from streamlog.broker.racks import Redirects
 from streamlog.kafka.api import AnyApi, CloseConnection, Request
 from streamlog.kafka.codec import Malformed
 from streamlog.kafka.frames import Frame
@@ -67,6 +68,7 @@ class Connection:
         self, stream: FramedStream, session: Session, handshake: Handshake, shared: Shared
     ) -> None:
         self.call, self.session = stream.call, session
+        self._redirects = Redirects()
         self._stream, self._handshake, self._shared = stream, handshake, shared
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
         self._tasks = TaskOwner(self.close)
@@ -195,7 +197,9 @@ class Connection:
             self.session.verify()
         call = self.session.call(f"/{SERVICE}/{api.name}", rule, frame.client_id)
         software, methods = self._handshake.software, self._shared.methods
-        request = Request(frame.body, frame.version, call, software, let_next_begin, methods)
+        request = Request(
+            frame.body, frame.version, call, software, let_next_begin, self._redirects, methods
+        )
         try:
             with self._shared.counted(call.method[1:]):
                 try:

@@ -225,21 +225,23 @@ class FetchRemoval(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ...) -> None: ...
 
 class FetchRequest(_message.Message):
-    __slots__ = ("partitions", "removals", "credit_bytes", "min_bytes", "max_wait_ms")
+    __slots__ = ("partitions", "removals", "credit_bytes", "min_bytes", "max_wait_ms", "rack")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     REMOVALS_FIELD_NUMBER: _ClassVar[int]
     CREDIT_BYTES_FIELD_NUMBER: _ClassVar[int]
     MIN_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    RACK_FIELD_NUMBER: _ClassVar[int]
     partitions: _containers.RepeatedCompositeFieldContainer[FetchPartition]
     removals: _containers.RepeatedCompositeFieldContainer[FetchRemoval]
     credit_bytes: int
     min_bytes: int
     max_wait_ms: int
-    def __init__(self, partitions: _Optional[_Iterable[_Union[FetchPartition, _Mapping]]] = ..., removals: _Optional[_Iterable[_Union[FetchRemoval, _Mapping]]] = ..., credit_bytes: _Optional[int] = ..., min_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ...) -> None: ...
+    rack: str
+    def __init__(self, partitions: _Optional[_Iterable[_Union[FetchPartition, _Mapping]]] = ..., removals: _Optional[_Iterable[_Union[FetchRemoval, _Mapping]]] = ..., credit_bytes: _Optional[int] = ..., min_bytes: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., rack: _Optional[str] = ...) -> None: ...
 
 class FetchResponse(_message.Message):
-    __slots__ = ("batches", "topic_id", "partition", "session_epoch", "high_watermark", "log_start_offset", "next_offset", "leader_term", "error")
+    __slots__ = ("batches", "topic_id", "partition", "session_epoch", "high_watermark", "log_start_offset", "next_offset", "leader_term", "error", "follower_address")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -249,6 +251,7 @@ class FetchResponse(_message.Message):
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LEADER_TERM_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[_batch_pb2.RecordBatch]
     topic_id: int
     partition: int
@@ -258,7 +261,8 @@ class FetchResponse(_message.Message):
     next_offset: int
     leader_term: int
     error: _error_pb2.Error
-    def __init__(self, batches: _Optional[_Iterable[_Union[_batch_pb2.RecordBatch, _Mapping]]] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., session_epoch: _Optional[int] = ..., high_watermark: _Optional[int] = ..., log_start_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., leader_term: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+    follower_address: str
+    def __init__(self, batches: _Optional[_Iterable[_Union[_batch_pb2.RecordBatch, _Mapping]]] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., session_epoch: _Optional[int] = ..., high_watermark: _Optional[int] = ..., log_start_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., leader_term: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., follower_address: _Optional[str] = ...) -> None: ...
 
 class OffsetQuery(_message.Message):
     __slots__ = ("topic_id", "partition", "spec", "timestamp_ms", "offset")

@@ -92,7 +92,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "ServerReflectionInfo": (USERS, {"list_services": "*"}),
     "PeerEndpoint": (ANYBODY, {}),
     **{name: (NODES, {}) for name in ("Control", "Append", "Bulk", "DescribeNode", "Execute")},
-    **{name: (NODES, {}) for name in ("ReadLog", "ListMembers", "AwaitMetadata")},
+    **{name: (NODES, {}) for name in ("ReadLog", "ListMembers", "AwaitMetadata", "Watermarks")},
 }
 """Who may, and a request."""
 OF_THE_HANDLER = {

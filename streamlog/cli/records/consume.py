@@ -133,6 +133,12 @@ def consume(
             help="text: as --format says; json: an object a line; raw: values, nothing between.",
         ),
     ] = Form.TEXT,
+    rack: Annotated[
+        str,
+        typer.Option(
+            "--rack", metavar="NAME", help="Read from replicas in this rack, followers too."
+        ),
+    ] = "",
     *,
     target: Target,
 ) -> None:
@@ -171,6 +177,7 @@ def consume(
                 # Who reads a given range must have all of it; who follows goes on.
                 below_start="earliest" if wanted.until is None else "error",
                 on_reset=tell_reset,
+                rack=rack,
                 policy=policy(),
             ) as consumer,
             admin_of(target) as admin,
@@ -191,6 +198,7 @@ def consume(
             group=group,
             topics=names,
             pattern=pattern,
+            rack=rack,
             no_position=no_position,
             below_start="earliest",
             on_reset=tell_reset,

@@ -24,6 +24,7 @@ from streamlog.client.arguments import (
     OFFSET_MAX,
     check_functions,
     check_range,
+    check_text,
     whole_number,
 )
 from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMetadata
@@ -88,6 +89,7 @@ class Consumer(GroupCalls):
         prefetch_bytes: Most that a leader may send ahead, 64 KiB to 1 GiB.
         response_bytes: Most in one response of a partition, 1 to 16 MiB.
         min_bytes, max_wait_ms: A node waits for so much, but no longer than that.
+        rack: Read from replicas on nodes with this `rack`, followers too, while they are in sync.
         no_position: Where to begin a partition that was assigned without a `start`.
         below_start: What to do when the position was deleted by retention or a trim.
         above_end: What to do when the log ends before the position. Each of the three is
@@ -128,6 +130,7 @@ class Consumer(GroupCalls):
         response_bytes: int = 1024 * 1024,
         min_bytes: int = 0,
         max_wait_ms: int = 500,
+        rack: str = "",
         no_position: Policy = "earliest",
         below_start: Policy = "error",
         above_end: Policy = "error",
@@ -139,11 +142,14 @@ class Consumer(GroupCalls):
         security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
+        check_text(rack=rack)
+        check_range("the length of rack", len(rack), 0, 255)
         fetch_policy = FetchPolicy(
             response_bytes=whole_number("response_bytes", response_bytes, 1, 16 * 1024 * 1024),
             credit_bytes=whole_number("prefetch_bytes", prefetch_bytes, 64 * 1024, 1024**3),
             min_bytes=whole_number("min_bytes", min_bytes, 0, 64 * 1024 * 1024),
             max_wait_ms=whole_number("max_wait_ms", max_wait_ms, 0, 60_000),
+            rack=rack,
         )
         check_functions(
             on_reset=on_reset,

@@ -1,4 +1,4 @@
-"""The Fetch stream to one leader: positions and credit out, batches in.
+"""The Fetch stream to one node: positions and credit out, batches in.
 
 The node sends what is committed as it commits, within the credit; credit comes back as the
 application takes what arrived. So at most `credit_bytes` (and one response) a leader wait here.
@@ -39,6 +39,7 @@ class FetchPolicy:
     credit_bytes: int
     min_bytes: int
     max_wait_ms: int
+    rack: str = ""
 
 
 @dataclass(slots=True, eq=False)
@@ -63,6 +64,8 @@ class PartitionFetch:
     generation: int = 0
     session_epoch: int = 0
     stream: FetchStream | None = None
+    follower_address: str = ""
+    """Where its leader said to fetch it; until anything goes wrong there."""
     paused: bool = False
     blocked: asyncio.TimerHandle | None = None
     corrupt_count: int = 0
@@ -77,7 +80,7 @@ class FetchOwner(Protocol):
     def on_response(
         self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
     ) -> None:
-        """Batches, or an error, of a partition that is on this stream."""
+        """Batches, a redirect or an error, of a partition that is on this stream."""
         ...
 
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
@@ -114,7 +117,7 @@ class FetchCall:
 
 
 class FetchStream:
-    """The consumer's way to one leader."""
+    """The consumer's way to one node."""
 
     def __init__(self, connection: Connection, owner: FetchOwner, policy: FetchPolicy) -> None:
         self.address = connection.address
@@ -210,6 +213,7 @@ class FetchStream:
                 )
             )
         if added:
+            request.rack = self._policy.rack
             request.min_bytes = self._policy.min_bytes
             request.max_wait_ms = self._policy.max_wait_ms
         return request
@@ -221,7 +225,12 @@ class FetchStream:
     def _take(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
         key = (response.topic_id, response.partition)
         state = self._states.get(key)
-        if call.lost or state is None or state.session_epoch != response.session_epoch:
+        is_redirect = bool(response.follower_address)  # It holds for any position.
+        if (
+            call.lost
+            or not state
+            or not (is_redirect or state.session_epoch == response.session_epoch)
+        ):
             call.give_back(size_bytes)
             return
         if response.HasField("error"):

@@ -2,7 +2,8 @@
 
 What leaders push waits here until it is taken; the credit that was granted for it goes back then,
 so memory is bounded by the credit a leader. A partition whose leader moved is asked for again, from
-the offset after the last that arrived, at the new one.
+the offset after the last that arrived, at the new one. So is one that its leader redirects to a follower
+in the consumer's rack; after any trouble there the leader is asked again.
 
 Invariants:
 - Batches of a partition are handed out in the order of their offsets, each once, from its position.
@@ -274,7 +275,9 @@ class Fetcher:
             or self._states.get(TopicPartition(state.topic, state.partition)) is not state
         ):
             return
-        address = self._metadata.leader_address(state.topic_id, state.partition)
+        address = state.follower_address or self._metadata.leader_address(
+            state.topic_id, state.partition
+        )
         if address is None:
             self._route_later(state)
             return
@@ -304,12 +307,17 @@ class Fetcher:
     def on_response(
         self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
     ) -> None:
-        """Batches, or an error, of a partition."""
+        """Batches, a redirect or an error, of a partition."""
         if response.HasField("error"):
             call.give_back(size_bytes)
             self._refused(state, from_wire(response.error))
             return
         self.forget_denial(state.topic)
+        if response.follower_address:
+            call.give_back(size_bytes)
+            state.follower_address = response.follower_address
+            self._route(state)
+            return
         state.backoff.reset()
         state.damaged_since_ms = None
         state.fetch_offset = response.next_offset
@@ -318,7 +326,11 @@ class Fetcher:
         self._arrived.set()
 
     def _refused(self, state: PartitionFetch, error: ClientError) -> None:
-        if isinstance(error, NotLeader):
+        if state.follower_address:
+            state.follower_address = ""
+            self._metadata.note_not_leader(state.topic_id, state.partition, error)
+            self._route(state)
+        elif isinstance(error, NotLeader):
             told = self._metadata.note_not_leader(state.topic_id, state.partition, error)
             self._route_later(state) if not told else self._route(state)
         elif isinstance(error, OffsetOutOfRange):
@@ -351,8 +363,9 @@ class Fetcher:
         self._route_later(state, error.retry_after_ms)
 
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
-        """The leader's connection broke: perhaps its node did."""
+        """A connection broke: perhaps its node did."""
         for state in states:
+            state.follower_address = ""
             if is_denial(error):
                 self._refused(state, error)
             else:

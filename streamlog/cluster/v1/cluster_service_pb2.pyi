@@ -113,3 +113,39 @@ class AwaitMetadataRequest(_message.Message):
 class AwaitMetadataResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class WatchedPartition(_message.Message):
+    __slots__ = ("topic_id", "partition")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ...) -> None: ...
+
+class WatermarksRequest(_message.Message):
+    __slots__ = ("partitions",)
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    partitions: _containers.RepeatedCompositeFieldContainer[WatchedPartition]
+    def __init__(self, partitions: _Optional[_Iterable[_Union[WatchedPartition, _Mapping]]] = ...) -> None: ...
+
+class Watermark(_message.Message):
+    __slots__ = ("topic_id", "partition", "term", "start", "end", "data_end")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    DATA_END_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    term: int
+    start: int
+    end: int
+    data_end: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., term: _Optional[int] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., data_end: _Optional[int] = ...) -> None: ...
+
+class WatermarksResponse(_message.Message):
+    __slots__ = ("watermarks",)
+    WATERMARKS_FIELD_NUMBER: _ClassVar[int]
+    watermarks: _containers.RepeatedCompositeFieldContainer[Watermark]
+    def __init__(self, watermarks: _Optional[_Iterable[_Union[Watermark, _Mapping]]] = ...) -> None: ...

@@ -6,6 +6,7 @@ read all stands at the high watermark.
 Invariants:
 - Only the first batch of an answer may exceed `max_bytes`, the request's or its partition's.
 - A request that waits holds no records, and runs no code while its partitions are idle.
+- A follower tells no lower high watermark than the leader had when the request came.
 - The right to read is checked when the answer is made.
 """
 
@@ -20,6 +21,7 @@ from replication.errors import ReplicationError
 from replication.types import Offset
 from streamlog.broker.fetch import MAX_WAIT_MS_MAX, RESPONSE_BYTES_DEFAULT, RESPONSE_BYTES_MAX
 from streamlog.broker.partition import Partition
+from streamlog.broker.watermarks import Follower
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.fetch import (
@@ -31,7 +33,7 @@ from streamlog.kafka.messages.fetch import (
     PartitionData,
 )
 from streamlog.kafka.records.batches import HEADER_BYTES, kafka_header
-from streamlog.kafka.records.leaders import code_for_reader, find_leader
+from streamlog.kafka.records.leaders import code_for_reader, find_topic
 from streamlog.kafka.topic_ids import topic_of
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
 from streamlog.model.errors import Reason, StreamlogError
@@ -50,6 +52,8 @@ class _Cursor:
     wanted: FetchPartition
     name: str = ""
     partition: Partition | None = None
+    follower: Follower | None = None
+    redirect: int | None = None
     error: Exception | None = None
     data_start: int = -1
     offset: int = 0
@@ -74,6 +78,7 @@ async def fetch(parts: Parts, request: Request[FetchRequest]) -> FetchResponse:
 class _Poll:
     def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
         self._parts, self._call, body = parts, request.call, request.body
+        self._rack, self._redirects = body.rack_id, request.redirects
         self._by_id = request.version >= TOPIC_IDS_SINCE
         self._topics = [
             (topic, [_Cursor(topic, wanted) for wanted in topic.partitions])
@@ -84,7 +89,7 @@ class _Poll:
         self._changed = asyncio.Event()
         self._room_bytes = min(body.max_bytes, RESPONSE_BYTES_MAX)
         self._min_bytes = body.min_bytes
-        """0 once there is an error to tell, or a batch that does not fit."""
+        """0 once there is an error or a redirect to tell, or a batch that does not fit."""
         self._size_bytes = self._turn_bytes = 0
         self.has_dropped = False
         """Records that were too few to answer with were only counted."""
@@ -93,6 +98,8 @@ class _Poll:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + wait_ms / 1_000
         try:
+            if self._rack:
+                await self._follow()
             while self._due:
                 due, self._due = self._due, {}
                 self._changed.clear()
@@ -128,22 +135,54 @@ class _Poll:
             )
         return found.name
 
+    def _topic_id(self, cursor: _Cursor) -> int:
+        cursor.name = self._name_of(cursor.topic)
+        return find_topic(self._parts, self._call, cursor.name).topic_id
+
+    async def _follow(self) -> None:
+        """Find the partitions that are followed here, and wait for their leaders' watermarks."""
+        broker = self._parts.broker
+        asked: dict[asyncio.Future[None], None] = {}
+        for count, cursor in enumerate(self._due, start=1):
+            with suppress(StreamlogError):  # `_advance` meets it again.
+                partition = broker.partitions.find(self._topic_id(cursor), cursor.wanted.partition)
+                if followed := broker.racks.follow(partition, self._rack):
+                    cursor.follower, confirmed = followed
+                    asked[confirmed] = None
+            if count % PARTITIONS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        for confirmed in asked:
+            await asyncio.shield(confirmed)
+
+    def _is_redirected(self, partition: Partition, cursor: _Cursor) -> bool:
+        """Only before anything was read: the answer has no records, and leaves at once."""
+        if not self._rack or cursor.size_bytes or self.has_dropped:
+            return False
+        racks, listener = self._parts.broker.racks, self._call.listener
+        if node := racks.redirect(partition, cursor.offset, self._rack, listener, self._redirects):
+            cursor.redirect, self._min_bytes = node.node_id, 0
+        return node is not None
+
     async def _advance(self, cursor: _Cursor) -> None:
         """Read what there is, as far as it fits."""
-        wanted = cursor.wanted
+        wanted, follower, broker = cursor.wanted, cursor.follower, self._parts.broker
         if (partition := cursor.partition) is None:
-            cursor.name = self._name_of(cursor.topic)
-            partition = find_leader(self._parts, self._call, cursor.name, wanted.partition)
+            if follower:
+                partition = follower.partition
+            else:
+                partition = broker.partitions.find_leader(self._topic_id(cursor), wanted.partition)
             cursor.partition, cursor.offset = partition, wanted.fetch_offset
             self._watched[partition] = cursor
             partition.watch(self._wake)
         while True:
-            if not partition.leads:
-                raise self._parts.broker.partitions.not_leading(partition)
+            self._check_served(partition, cursor)
             cursor.data_start = await partition.data_start()
             if cursor.data_start <= cursor.offset < partition.start:
                 cursor.offset = partition.start
-            if not partition.has_more(Offset(cursor.offset)) or cursor.offset >= partition.data_end:
+            has_more = (
+                partition.has_more(Offset(cursor.offset)) and cursor.offset < partition.data_end
+            )
+            if self._is_redirected(partition, cursor) or not has_more:
                 return
             room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
             # A batch that is read and does not fit is read in vain, so the last half is not filled.
@@ -154,6 +193,12 @@ class _Poll:
             if self._turn_bytes >= TURN_BYTES:
                 self._turn_bytes = 0
                 await asyncio.sleep(0)
+
+    def _check_served(self, partition: Partition, cursor: _Cursor) -> None:
+        broker, follower = self._parts.broker, cursor.follower
+        offset = max(cursor.offset, partition.start)
+        if not (broker.racks.serves(follower, offset, self._rack) if follower else partition.leads):
+            raise broker.partitions.not_leading(partition)
 
     async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> list[bytes]:
         broker, offset = self._parts.broker, Offset(cursor.offset)
@@ -186,6 +231,8 @@ class _Poll:
         return bool(frames)
 
     def response(self) -> FetchResponse:
+        if self._rack and any(cursor.error for _, cursors in self._topics for cursor in cursors):
+            self._redirects.refusals += 1
         return FetchResponse(
             responses=[
                 FetchableTopicResponse(
@@ -201,6 +248,8 @@ class _Poll:
             if cursor.partition is not None:
                 self._call.permit.require(cursor.name)
             if cursor.error is not None and not cursor.chunks:  # Else the next request meets it.
+                if cursor.follower and isinstance(cursor.error, ReplicationError):
+                    raise self._parts.broker.partitions.not_leading(cursor.follower.partition)
                 raise cursor.error
             assert cursor.partition is not None
             # A native member may have committed an offset behind a control entry.
@@ -210,7 +259,13 @@ class _Poll:
             answer.error_code = code_for_reader(
                 self._parts, "Kafka/Fetch", error, by_id=self._by_id
             )
+            if self._rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                answer.preferred_read_replica = self._way_back(cursor)
             return answer
+        if cursor.follower:
+            stands_at = min(cursor.wanted.fetch_offset, cursor.follower.end)
+            answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, stands_at)
+        answer.preferred_read_replica = cursor.redirect or -1
         answer.last_stable_offset, answer.log_start_offset = (
             answer.high_watermark,
             cursor.data_start,
@@ -218,5 +273,16 @@ class _Poll:
         if cursor.chunks:
             answer.records = b"".join(cursor.chunks)
             counters = self._parts.counters.topic(cursor.partition.topic_id)
-            counters.fetched(cursor.records, cursor.size_bytes)
+            counters.fetched(cursor.records, cursor.size_bytes, as_follower=bool(cursor.follower))
         return answer
+
+    def _way_back(self, cursor: _Cursor) -> int:
+        """The leader, in every second refusal. franz-go leaves a follower only for a node that is named;
+        librdkafka refreshes its metadata only when none is."""
+        view = self._parts.cluster.view
+        topic = view.topic(cursor.name)
+        placed = view.partition(topic.topic_id, cursor.wanted.partition) if topic else None
+        if placed is None or self._redirects.refusals % 2:
+            return -1
+        known = self._parts.group_host.leader_of(placed.group_id)
+        return known.node_id if known else -1

@@ -151,6 +151,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ListMembers": _NODES,
         "AwaitMetadata": _NODES,
     },
+    "streamlog.cluster.v1.WatermarkService": {"Watermarks": _NODES},
 }
 """By service and method."""
 

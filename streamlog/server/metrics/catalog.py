@@ -231,6 +231,13 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 TOPIC,
             ),
             MetricInfo(
+                "streamlog_fetch_follower_bytes_total",
+                _C,
+                "Of those, the bytes that followers sent to readers in their rack, by topic.",
+                "Flat though readers name a rack: it is no node's, or its followers are behind.",
+                TOPIC,
+            ),
+            MetricInfo(
                 "streamlog_fetch_disk_reads_total",
                 _C,
                 "Reads for Fetch streams that had to wait for the disk.",

@@ -102,6 +102,7 @@ def _sample_topics(samples: Samples, counters: BrokerCounters, view: ClusterView
             ("streamlog_fetch_responses_total", counted.fetch_responses),
             ("streamlog_fetch_records_total", counted.fetched_records),
             ("streamlog_fetch_bytes_total", counted.fetched_bytes),
+            ("streamlog_fetch_follower_bytes_total", counted.follower_fetched_bytes),
         ):
             samples.number(name, value, topic.name)
 

@@ -43,6 +43,8 @@ FIRST = 1
 """Offset 0 holds the entry that begins the leader's term."""
 BIG = 1 << 30
 TIMEOUT_S = 60
+NO_RACKS: Any = None
+"""A reader without a rack must not touch them."""
 
 
 class Leader(ByListener):
@@ -118,7 +120,11 @@ async def session(
 ) -> AsyncIterator[Client]:
     client = Client()
     service = FetchService(
-        cast("Partitions", leader), budget or ByteBudget(BIG), BrokerCounters(), appended_bytes
+        cast("Partitions", leader),
+        NO_RACKS,
+        budget or ByteBudget(BIG),
+        BrokerCounters(),
+        appended_bytes,
     )
     serving = asyncio.ensure_future(service.serve(client))
     try:
@@ -340,7 +346,7 @@ async def test_a_request_out_of_its_range_ends_the_call_with_the_range() -> None
     """The client made a mistake; it is told which values are allowed."""
     leader = Leader(1)
     client = Client()
-    service = FetchService(cast("Partitions", leader), ByteBudget(BIG), BrokerCounters())
+    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), BrokerCounters())
     client.ask(wanted(0), max_wait_ms=60_001)
     with pytest.raises(CallFailed, match="60001, it must be 0 to 60000"):
         await service.serve(client)
@@ -357,7 +363,7 @@ async def test_a_stream_whose_writer_fails_ends_at_once() -> None:
 
     client = Broken()
     client.ask(wanted(0))
-    service = FetchService(cast("Partitions", leader), ByteBudget(BIG), BrokerCounters())
+    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), BrokerCounters())
     with pytest.raises(RuntimeError, match="no"):
         async with asyncio.timeout(TIMEOUT_S):
             await service.serve(client)

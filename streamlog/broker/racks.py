@@ -1,0 +1,135 @@
+"""Readers that name a rack: the leader redirects them to a follower there (KIP-392, ADR 34).
+
+A follower that can not serve a reader sends it back, and the leader need not know why: a reader that is
+back soon is kept for a while. That also covers a follower which only the reader can not reach.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from replication.group import GroupHost
+from replication.ports import Network
+from replication.transport.tasks import TaskOwner
+from replication.types import NodeId, Replica
+from streamlog.broker.partition import Partition
+from streamlog.broker.watermarks import LAG_S_MAX, Follower, WatermarkStream
+from streamlog.cluster.metadata.state import Node, NodeCondition
+from streamlog.cluster.view import ClusterView
+from streamlog.model.cluster_version import KAFKA
+from streamlog.model.settings.address import CLIENTS
+
+BACK_SOON_S: Final = 120.0
+"""Longer than clients wait for a silent node, shorter than Kafka's stay at a follower."""
+KEEP_S_FIRST: Final = 1.0
+KEEP_S: Final = 30.0
+
+
+@dataclass(slots=True)
+class _Route:
+    """Of one reader and partition."""
+
+    redirected_s: float | None = None
+    keep_s: float = KEEP_S_FIRST
+    kept_until_s: float = -inf
+    in_sync_end: int = 0
+    """A recent commit: under load a healthy follower may never have the newest."""
+    in_sync_s: float = -inf
+
+
+@dataclass(slots=True)
+class Redirects:
+    """What a node remembers of one stream or connection."""
+
+    routes: WeakKeyDictionary[Partition, _Route] = field(default_factory=WeakKeyDictionary)
+    refusals: int = 0
+    """Answers that sent a Kafka client back."""
+
+
+class Racks:
+    """Of one node."""
+
+    def __init__(
+        self, node_id: int, view: ClusterView, host: GroupHost, network: Network, tasks: TaskOwner
+    ) -> None:
+        self._node_id, self._view, self._host = node_id, view, host
+        self._network, self._tasks = network, tasks
+        self._streams: dict[NodeId, WatermarkStream] = {}
+
+    def redirect(
+        self, partition: Partition, offset: int, rack: str, listener: str, reader: Redirects
+    ) -> Node | None:
+        """Where a leader must tell the reader to go; None: it is served here."""
+        now_s = asyncio.get_running_loop().time()
+        route = reader.routes.get(partition)
+        if route is None or now_s - (route.redirected_s or now_s) >= BACK_SOON_S:
+            route = reader.routes[partition] = _Route()
+        elif route.redirected_s is not None:
+            route = reader.routes[partition] = _Route(None, KEEP_S, now_s + route.keep_s)
+        if now_s < route.kept_until_s or not partition.group.established:
+            return None
+        near = self._replicas_in(rack, partition)
+        if not near or self._is_among(near) or offset > partition.readable_end:
+            return None
+        progress, live = partition.group.replica_progress(), self._host.live_nodes()
+        for replica, node in near:
+            if (
+                node.node_id in live
+                and (listener == CLIENTS or listener in dict(node.listeners))
+                and progress.get(replica.replica_id, 0)
+                >= (route.in_sync_end or partition.readable_end)
+            ):
+                route.redirected_s = now_s
+                return node
+        if now_s - route.in_sync_s >= LAG_S_MAX:
+            route.in_sync_end, route.in_sync_s = partition.readable_end, now_s
+        return None
+
+    def follow(
+        self, partition: Partition, rack: str
+    ) -> tuple[Follower, asyncio.Future[None]] | None:
+        """As `WatermarkStream.follow`; None: this is no follower for readers of that rack."""
+        leader = partition.group.leader
+        if (
+            leader is None
+            or leader == self._node_id
+            or leader not in self._host.live_nodes()
+            or not self._is_among(self._replicas_in(rack, partition))
+            or (address := self._view.address_of(leader)) is None
+        ):
+            return None
+        stream = self._streams.get(leader)
+        if stream is None or stream.is_closed:
+            stream = WatermarkStream()
+            if not self._tasks.start(
+                stream.run(self._network.connect(address, leader)), "watermarks"
+            ):
+                return None
+            self._streams[leader] = stream
+        return stream.follow(partition)
+
+    def serves(self, follower: Follower, offset: int, rack: str) -> bool:
+        """To be asked before each read."""
+        return follower.serves(offset) and self._is_among(
+            self._replicas_in(rack, follower.partition)
+        )
+
+    def _is_among(self, replicas: list[tuple[Replica, Node]]) -> bool:
+        return any(node.node_id == self._node_id for _, node in replicas)
+
+    def _replicas_in(self, rack: str, partition: Partition) -> list[tuple[Replica, Node]]:
+        """Without those that are moved away, and those of nodes that are about to stop."""
+        state, placed = self._view.state, self._view.partition(partition.topic_id, partition.number)
+        if state is None or placed is None or state.cluster_version < KAFKA:
+            return []
+        return [
+            (replica, node)
+            for replica in placed.replicas
+            if (node := state.nodes.get(replica.node_id))
+            and node.rack == rack
+            and node.condition is NodeCondition.ACTIVE
+        ]

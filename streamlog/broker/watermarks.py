@@ -1,0 +1,183 @@
+"""How a follower with readers knows where its leader is: it asks, on one stream a leader's node.
+
+Replication does not tell a follower that it is behind: heartbeats go on while entries do not arrive.
+An answer names only the partitions that changed since the last one, so idle ones cost nothing.
+
+Invariants:
+- A follower serves only while its log ends in the term in which the leader answered. It is then a prefix
+  of the leader's, also after a forced recovery.
+- What was learned on a stream ends with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from replication.ports import CallFailed, Channel, ClientStream, ServerStream
+from streamlog.broker.partition import Partition
+from streamlog.broker.partitions import Partitions
+from streamlog.cluster.calls import decoded
+from streamlog.cluster.v1 import cluster_service_pb2 as pb
+from streamlog.model.errors import StreamlogError
+
+SERVICE: Final = "streamlog.cluster.v1.WatermarkService"
+INTERVAL_S: Final = 0.5
+"""Between two questions that no reader waits for."""
+LAG_S_MAX: Final = 2.0
+"""For an answer, and for the follower to get as far as an answer said."""
+LINGER_S: Final = 300.0
+"""A stream outlasts its readers: Kafka's come and go with each request."""
+
+
+async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None:
+    """The leader's end."""
+    watched: dict[Partition, None] = {}
+    changed: dict[Partition, None] = {}
+
+    def note(partition: Partition) -> None:
+        changed[partition] = None
+
+    try:
+        while (data := await stream.receive()) is not None:
+            answer = pb.WatermarksResponse()
+            for wanted in decoded(pb.WatermarksRequest, data).partitions:
+                try:
+                    partition = partitions.find(wanted.topic_id, wanted.partition)
+                except StreamlogError:
+                    answer.watermarks.add(topic_id=wanted.topic_id, partition=wanted.partition)
+                else:
+                    watched[partition] = changed[partition] = None
+                    partition.watch(note)
+            for partition in changed:
+                mark = answer.watermarks.add(
+                    topic_id=partition.topic_id, partition=partition.number
+                )
+                if partition.leads and partition.group.established:
+                    mark.term, mark.start = partition.group.term, partition.start
+                    mark.end, mark.data_end = partition.readable_end, partition.data_end
+                else:
+                    del watched[partition]
+                    partition.unwatch(note)
+            changed.clear()
+            await stream.send(answer.SerializeToString())
+    finally:
+        for partition in watched:
+            partition.unwatch(note)
+
+
+class Follower:
+    """A replica here in one term, with the bounds that its leader told last."""
+
+    def __init__(self, partition: Partition) -> None:
+        self.partition = partition
+        self.term = partition.group.term
+        self.start = self.end = self.data_end = 0
+        self._is_closed = False
+        self._due_end, self._due_s = 0, 0.0
+
+    def serves(self, offset: int) -> bool:
+        """Else the reader belongs at the leader, which alone says what is out of range."""
+        partition, group = self.partition, self.partition.group
+        return (
+            not (self._is_closed or partition.removed or group.leader is None)
+            and not (group.installing or partition.log.needs_install)
+            and self.term == group.term == partition.log.end.term
+            and self.start <= offset <= max(self.end, partition.readable_end)
+            and not self.lags()
+        )
+
+    def lags(self) -> bool:
+        """It has not got to where the leader was LAG_S_MAX ago."""
+        now_s = asyncio.get_running_loop().time()
+        if self.partition.readable_end >= self._due_end:
+            self._due_end, self._due_s = self.end, now_s + LAG_S_MAX
+        return now_s >= self._due_s
+
+    def close(self) -> None:
+        """Its readers go back to the leader."""
+        self._is_closed = True
+        self.partition.notify()
+
+
+class WatermarkStream:
+    """The followers' end, towards one node."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._followers: dict[tuple[int, int], Follower] = {}
+        self._behind: dict[Follower, None] = {}
+        self._request = pb.WatermarksRequest()
+        self._answered: asyncio.Future[None] = self._loop.create_future()
+        """Of the request that is not sent yet."""
+        self._wanted = asyncio.Event()
+        self._used_s = self._loop.time()
+        self.is_closed = False
+
+    def follow(self, partition: Partition) -> tuple[Follower, asyncio.Future[None]]:
+        """The future is shared. When it is done, the follower has bounds that were the leader's after
+        this call, or is closed."""
+        key = partition.topic_id, partition.number
+        follower = self._followers.get(key)
+        if not follower or (follower.partition, follower.term) != (partition, partition.group.term):
+            follower = self._followers[key] = Follower(partition)
+            self._request.partitions.add(topic_id=key[0], partition=key[1])
+        self._used_s = self._loop.time()
+        self._wanted.set()
+        return follower, self._answered
+
+    async def run(self, channel: Channel) -> None:
+        """Until the node does not answer, or nobody reads."""
+        try:
+            with suppress(CallFailed, DecodeError, TimeoutError):
+                stream = channel.stream(f"/{SERVICE}/Watermarks")
+                while self._is_used() and await self._ask(stream):
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(INTERVAL_S):
+                            await self._wanted.wait()
+        finally:
+            self.is_closed = True
+            while self._followers:
+                self._followers.popitem()[1].close()
+            self._answered.set_result(None)
+            await channel.close()
+
+    def _is_used(self) -> bool:
+        if self._loop.time() < self._used_s + LINGER_S:
+            return True
+        self._used_s = self._loop.time()
+        return any(each.partition.is_watched for each in self._followers.values())
+
+    async def _ask(self, stream: ClientStream) -> bool:
+        request, self._request = self._request, pb.WatermarksRequest()
+        answered, self._answered = self._answered, self._loop.create_future()
+        self._wanted.clear()
+        try:
+            async with asyncio.timeout(LAG_S_MAX):
+                await stream.send(request.SerializeToString())
+                data = await stream.receive()
+            if data is not None:
+                self._take(pb.WatermarksResponse.FromString(data))
+            return data is not None
+        finally:
+            answered.set_result(None)
+
+    def _take(self, answer: pb.WatermarksResponse) -> None:
+        for mark in answer.watermarks:
+            if (follower := self._followers.get(key := (mark.topic_id, mark.partition))) is None:
+                continue
+            if mark.term == follower.term:
+                follower.start, follower.end = mark.start, mark.end
+                follower.data_end = mark.data_end
+                self._behind[follower] = None
+            else:
+                self._followers.pop(key).close()
+        behind, self._behind = self._behind, {}
+        for follower in behind:
+            if follower.lags():
+                follower.partition.notify()
+            elif follower.partition.readable_end < follower.end:
+                self._behind[follower] = None

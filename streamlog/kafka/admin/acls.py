@@ -13,6 +13,7 @@ from streamlog.cluster.metadata.stored_access import entries_to_proto
 from streamlog.kafka.admin.entries import failed, grouped, invalid
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.authorized_operations import DESCRIBE_CONFIGS
+from streamlog.kafka.errors import code_of
 from streamlog.kafka.messages import create_acls as create
 from streamlog.kafka.messages import delete_acls as delete
 from streamlog.kafka.messages import describe_acls as describe
@@ -70,8 +71,10 @@ def none_created(
     request: Request[create.CreateAclsRequest], error: StreamlogError
 ) -> create.CreateAclsResponse:
     """Each entry has the error."""
-    results = [failed(create.AclCreationResult(), error)] * len(request.body.creations)
-    return create.CreateAclsResponse(results=results)
+    result = create.AclCreationResult(
+        code_of(error), f"for all ACLs of the request: {error.message}"
+    )
+    return create.CreateAclsResponse(results=[result] * len(request.body.creations))
 
 
 async def delete_acls(

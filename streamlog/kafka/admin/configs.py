@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.kafka.admin.entries import grouped, invalid, only, refusing
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.messages import alter_configs as whole
@@ -86,6 +87,7 @@ async def describe_configs(
         results.append(result := describe.DescribeConfigsResult(0, None, kind, name))
         async with refusing(result):
             if kind == TOPIC:
+                check_topic_name(name)
                 topic = find_topic(parts, request.call, name)
                 configs = topic_configs(topic.config, len(topic.partitions[0].replicas))
             else:
@@ -149,6 +151,8 @@ async def _alter(
         operation = change.config_operation
         if operation == DELETE:
             call.unset.extend([key] if key else [])
+        elif change.value is None:
+            raise invalid(f"{setting} has no value: give one, or delete the setting")
         elif operation == SET or (operation, key) == (APPEND, _POLICY):
             call.set.update(from_kafka({setting: change.value}, factor))
         elif (operation, key, change.value) != (SUBTRACT, _POLICY, "compact"):

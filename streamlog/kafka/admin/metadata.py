@@ -39,7 +39,7 @@ ENTRIES_AT_ONCE: Final = 500
 """After so many topics and partitions the event loop does other work first."""
 CREATE_MS: Final = 1_000
 """For so long a request creates topics; the client asks again for the rest."""
-_BROKERS: Final = 1
+_BROKERS, _CONTROLLERS = 1, 2
 
 
 def brokers(parts: Parts, listener: str) -> list[tuple[NodeId, str, int, str | None]]:
@@ -59,7 +59,9 @@ async def describe_cluster(
     view, call = parts.cluster.view, request.call
     if request.body.endpoint_type != _BROKERS:
         return DescribeClusterResponse(
-            error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE,
+            error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE
+            if request.body.endpoint_type == _CONTROLLERS
+            else ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
             error_message="every node is a broker: give it as bootstrap.servers",
         )
     answer = DescribeClusterResponse(

@@ -114,13 +114,14 @@ async def delete_topics(
     """By name or by id. Who may not delete a topic is not told its name."""
     body, view, results = request.body, parts.cluster.view, []
     named = [*body.topics, *map(delete.DeleteTopicState, body.topic_names)]
-    for name, uuid in grouped(named, lambda each: (each.name, each.topic_id)):
+    for (name, uuid), entries in grouped(named, lambda each: (each.name, each.topic_id)).items():
         results.append(result := delete.DeletableTopicResult(name, uuid))
         async with refusing(result):
-            if uuid == NO_UUID:
-                topic, call = view.topic(name or ""), pb.DeleteTopicRequest(name=name)
-            elif name:
+            only(name or uuid.hex(), entries)
+            if bool(name) == (uuid != NO_UUID):
                 raise invalid("give a topic's name or its id, not both")
+            if name:
+                topic, call = view.topic(name), pb.DeleteTopicRequest(name=name)
             elif topic := topic_of(view, uuid):
                 request.call.permit.require(topic.topic_id)
                 call = pb.DeleteTopicRequest(name=topic.name, topic_id=topic.topic_id)

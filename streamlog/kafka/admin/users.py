@@ -4,6 +4,7 @@ Kafka's tool describes no user."""
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from typing import Final
 
 from streamlog.cluster.metadata.stored_access import entries_to_proto
@@ -37,9 +38,12 @@ async def describe_credentials(
         name: user for name, user in parts.cluster.view.policy.users.items() if user.credentials
     }
     results = []
-    for name in dict.fromkeys(each.name for each in request.body.users or ()) or sorted(users):
+    named = Counter(each.name for each in request.body.users or ())
+    for name in named or sorted(users):
         results.append(result := describe.DescribeUserScramCredentialsResult(name))
-        if name in users:
+        if named[name] > 1:
+            result.error_code, result.error_message = ErrorCode.DUPLICATE_RESOURCE, "name it once"
+        elif name in users:
             result.credential_infos = [
                 describe.CredentialInfo(_NUMBERS[each.mechanism], each.iterations)
                 for each in users[name].credentials

@@ -31,6 +31,7 @@ FILES: Final = (
     "log_service",
     "group_service",
     "admin_service",
+    "queue_service",
     "access_service",
     "record",
     "batch",

@@ -30,4 +30,5 @@ breaking:
     - consumer_groups
     - replication
     - streamlog/cluster
+    - streamlog/queues
     - streamlog/storage

@@ -118,6 +118,8 @@ class AccessControl:
                 await quotas.take_soon(user, Usage.CHANGE, 1)
             elif rule.usage is Usage.PRODUCE and size_bytes:
                 await quotas.take_soon(user, Usage.PRODUCE, size_bytes)
+            elif rule.usage is Usage.FETCH and size_bytes:
+                await quotas.take_soon(user, Usage.FETCH, 0)
             self._authenticator.verify(call, identity)  # Time has passed.
         if rule.callers is Callers.NODES:
             why = "only a node's certificate may call this, on the port for nodes"
@@ -128,14 +130,20 @@ class AccessControl:
         return replace(call, principal=principal, authorization="", permit=permit), permit
 
     async def _call(self, rule: Rule, handler: UnaryHandler, call: Call, request: bytes) -> bytes:
-        if not self._is_exempt(rule, call):
-            try:
-                call, permit = await self._enter(rule, call, len(request))
-                if rule.needs:
-                    permit.check_request(_parsed(call, request))
-            except StreamlogError as error:
-                raise to_call_failed(error) from None
-        return await handler(call, request)
+        if self._is_exempt(rule, call):
+            return await handler(call, request)
+        try:
+            call, permit = await self._enter(rule, call, len(request))
+            if rule.needs:
+                permit.check_request(_parsed(call, request))
+            response = await handler(call, request)
+            if rule.usage is Usage.FETCH:  # A long poll may outlast a login or a right.
+                self._authenticator.verify(call, permit.identity)
+                permit.check_again()
+                self._quotas.charge(permit.identity.user, Usage.FETCH, len(response))
+            return response
+        except StreamlogError as error:
+            raise to_call_failed(error) from None
 
     async def _serve(self, rule: Rule, handler: StreamHandler, stream: ServerStream) -> None:
         if self._is_exempt(rule, stream.call):

@@ -6,7 +6,7 @@ Invariant: a refusal is the same whether a name exists or not, and tells no name
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -136,8 +136,11 @@ def _resources(right: Right, request: object) -> list[str | int]:
     if not right.field:
         return [ANY]
     values: list[Any] = [request]
-    for name in right.field.split("."):
+    path, _, key = right.field.removesuffix("]").partition("[")
+    for name in path.split("."):
         values = [value for message in values for value in _values(message, name)]
+    if key:
+        values = [each[key] for each in values if each.get(key)]
     if right.is_pattern:
         try:
             values = [prefix for text in values if text for prefix in literal_prefixes(text)]
@@ -150,4 +153,4 @@ def _values(message: Any, name: str) -> Iterable[Any]:
     value = getattr(message, name)
     if isinstance(value, Message):
         return (value,) if message.HasField(name) else ()
-    return (value,) if isinstance(value, str | int) else value
+    return (value,) if isinstance(value, str | int | Mapping) else value

@@ -53,10 +53,7 @@ class Quotas:
         """Wait for the user's turn."""
         if not (rate := self._rate(user, usage)):
             return
-        now_ms = self._clock.monotonic_ms
-        bucket = self._buckets.get((user, usage))
-        if bucket is None:
-            bucket = self._buckets[user, usage] = _Bucket(rate, now_ms())
+        now_ms, bucket = self._clock.monotonic_ms, self._bucket(user, usage, rate)
         bucket.takers += 1
         try:
             async with bucket.turn:
@@ -81,6 +78,12 @@ class Quotas:
                 retry_after_ms=CALL_WAIT_MS,
             ) from None
 
+    def charge(self, user: str, usage: Usage, amount: int) -> None:
+        """For what must not wait any more; the user's next call does."""
+        if rate := self._rate(user, usage):
+            bucket = self._bucket(user, usage, rate)
+            bucket.tokens = bucket.fill(rate, self._clock.monotonic_ms()) - amount
+
     def forget_idle(self) -> None:
         """A full bucket is as good as none."""
         for key, bucket in list(self._buckets.items()):
@@ -88,6 +91,11 @@ class Quotas:
             is_full = not rate or bucket.fill(rate, self._clock.monotonic_ms()) >= rate
             if is_full and not bucket.takers:
                 del self._buckets[key]
+
+    def _bucket(self, user: str, usage: Usage, rate: int) -> _Bucket:
+        if (user, usage) not in self._buckets:
+            self._buckets[user, usage] = _Bucket(rate, self._clock.monotonic_ms())
+        return self._buckets[user, usage]
 
     def _rate(self, user: str, usage: Usage) -> int:
         quota = self._view.policy.quota_of(user)

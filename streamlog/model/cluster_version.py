@@ -10,6 +10,7 @@ as soon as all nodes know it. Until then every node can go back to the release b
 | 2 | the next | addresses of further listeners, in the registrations of nodes |
 | 3 | the next | users, API keys, roles, ACLs and quotas |
 | 4 | the next | batches in Kafka's format, groups of Kafka's clients |
+| 5 | the next | queues |
 
 A new cluster begins with the newest version that its first node knows.
 """
@@ -20,5 +21,6 @@ FIRST: Final = 1
 LISTENERS: Final = 2
 ACCESS: Final = 3
 KAFKA: Final = 4
-NEWEST: Final = 4
+QUEUES: Final = 5
+NEWEST: Final = 5
 """That this software knows. What is new asks `MetadataState.cluster_version`."""

@@ -11,6 +11,9 @@ from collections.abc import Iterable
 from typing import Final
 
 PREFIX: Final = "streamlog.dlq."
+QUEUE_HEADER: Final = PREFIX + "queue"
+TIMESTAMP_HEADER: Final = PREFIX + "timestamp_ms"
+"""Only a queue's dead letters have these two; their own timestamp is when they were given up."""
 ERROR_CHARACTERS_MAX: Final = 1_000
 """Of the header `error`; what is longer is cut off."""
 

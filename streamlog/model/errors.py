@@ -420,6 +420,25 @@ class Reason(Enum):
         "The member opened another stream, which took this one's place.",
         "Nothing, if it was the same process. Else two have one member id: draw them at random.",
     )
+    # Queues.
+    UNKNOWN_QUEUE = ReasonInfo(
+        NOT_FOUND,
+        "There is no queue of this name.",
+        "Check the name, or create the queue.",
+        metadata=("queue",),
+    )
+    QUEUE_EXISTS = ReasonInfo(
+        ALREADY_EXISTS,
+        "A queue of this name exists, with another definition.",
+        "Alter it, or use another name.",
+        metadata=("queue",),
+    )
+    TOO_MANY_QUEUES = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The coordinator of this name has as many queues as it takes.",
+        "Delete queues that are not used.",
+        metadata=("queue",),
+    )
     # Limits and failures of the node.
     OVERLOADED = ReasonInfo(
         RESOURCE_EXHAUSTED,

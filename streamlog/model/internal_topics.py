@@ -12,6 +12,8 @@ from streamlog.model.errors import Reason, StreamlogError
 INTERNAL_PREFIX: Final = "__"
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
 """Logs of the coordinators of consumer groups."""
+QUEUES: Final = "__queues"
+"""Logs of the coordinators of queues."""
 
 
 def is_internal(name: str) -> bool:

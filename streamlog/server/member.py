@@ -31,6 +31,7 @@ from streamlog.groups.groups import Groups
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.queues.queues import Queues
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.identity import NodeIdentity
@@ -55,6 +56,7 @@ class Member:
     access: Access
     broker: Broker
     gateway: Gateway
+    queues: Queues
 
     def services(self) -> Sequence[Service]:
         """What other nodes and clients call, besides the groups' own services."""
@@ -62,6 +64,7 @@ class Member:
             *self.cluster.services(),
             *self.broker.services(),
             *self.gateway.services(),
+            *self.queues.services(),
         ]
 
     @classmethod
@@ -194,4 +197,5 @@ class Member:
             ports.worker,
         )
         gateway = Gateway(settings, replace(ports, clock=clock), broker.services(), view)
-        return cls(clock, store, groups, cluster, consumer_groups, access, broker, gateway)
+        queues = Queues(settings, replace(ports, clock=clock), cluster, groups, codec, broker)
+        return cls(clock, store, groups, cluster, consumer_groups, access, broker, gateway, queues)

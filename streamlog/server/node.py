@@ -71,6 +71,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.RecordService",
     "streamlog.v1.GroupService",
     "streamlog.v1.AccessService",
+    "streamlog.v1.QueueService",
 )
 BLANK: Final = 0
 """Cluster id of a directory that belongs to no cluster yet."""
@@ -300,6 +301,8 @@ class Node:
         await member.broker.start()
         undo.push_async_callback(member.gateway.stop)
         await member.gateway.start()
+        undo.push_async_callback(member.queues.stop)
+        await member.queues.start()
         undo.push_async_callback(member.access.stop)
         await member.access.start()
         if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:

@@ -18,6 +18,7 @@ PURE_PACKAGES = (
     "consumer_groups",
     "streamlog/model",
     "streamlog/cluster/metadata",
+    "streamlog/queues/core",
 )
 """No I/O, time, randomness, asyncio or logging: values in, values out."""
 
@@ -34,6 +35,7 @@ NODE_PACKAGES = (
     "streamlog/groups",
     "streamlog/gateway",
     "streamlog/kafka",
+    "streamlog/queues",
     "streamlog/server",
 )
 """What the simulator runs: asyncio is allowed, the world is not."""

@@ -39,6 +39,12 @@ OFFSETS, PARTITIONS = {**GROUP, "offsets": [ORDERS]}, {**GROUP, "partitions": [O
 RECORD = {"topic": "orders", "records": [{"value": b"v"}]}
 READ, WRITE, SEE = (f"{each} topic orders" for each in ("READ", "WRITE", "DESCRIBE"))
 SEE_GROUP, CONSUME = "DESCRIBE group billing", f"READ group billing, {READ}"
+QUEUE = {"queue": "billing"}
+DEFINED = {
+    **QUEUE,
+    "definition": {"bindings": [{"topic": "orders"}], "settings": {"dead.letter.topic": "spare"}},
+}
+DEFINE = f"DELETE group billing, {READ}, WRITE topic spare"
 ALTER, DESCRIBE = "ALTER cluster", "DESCRIBE cluster"
 ANYBODY, USERS, NODES = "anybody", "", "nodes"
 CASES: dict[str, tuple[str, dict[str, Any]]] = {
@@ -64,6 +70,14 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "ResetOffsets": (CONSUME, OFFSETS),
     "DeleteOffsets": (f"DELETE group billing, {READ}", PARTITIONS),
     "DeleteGroup": ("DELETE group billing", GROUP),
+    "CreateQueue": (DEFINE, DEFINED),
+    "AlterQueue": (DEFINE, DEFINED),
+    "DeleteQueue": ("DELETE group billing", QUEUE),
+    "PurgeQueue": ("DELETE group billing", QUEUE),
+    "DescribeQueue": (SEE_GROUP, QUEUE),
+    "ListQueues": (SEE_GROUP, {}),
+    "Receive": (CONSUME, QUEUE),
+    "Settle": (CONSUME, {**QUEUE, "settlements": [{"disposition": 1}]}),
     "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
     "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
     "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),
@@ -93,6 +107,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "PeerEndpoint": (ANYBODY, {}),
     **{name: (NODES, {}) for name in ("Control", "Append", "Bulk", "DescribeNode", "Execute")},
     **{name: (NODES, {}) for name in ("ReadLog", "ListMembers", "AwaitMetadata", "Watermarks")},
+    "Call": (NODES, {}),
 }
 """Who may, and a request."""
 OF_THE_HANDLER = {
@@ -104,7 +119,12 @@ OF_THE_HANDLER = {
     **dict.fromkeys(("Control", "Append", "Bulk"), "INVALID_ARGUMENT"),
 }
 """What is answered to who got through, where that is not OK."""
-LISTED = {"ListTopics": '"orders"', "ListGroups": '"billing"', "DescribeGroup": "offsets {"}
+LISTED = {
+    "ListQueues": '"billing"',
+    "ListTopics": '"orders"',
+    "ListGroups": '"billing"',
+    "DescribeGroup": "offsets {",
+}
 """What is left out instead of a refusal."""
 DENIED = "PERMISSION_DENIED"
 
@@ -141,6 +161,7 @@ class ClosedNode:
         until(
             lambda: self.call(Method("CommitOffsets"), OFFSETS, self._almighty) == "OK", "a group"
         )
+        until(lambda: self.call(Method("CreateQueue"), DEFINED, self._almighty) == "OK", "a queue")
 
     def user(self, *grants, but=None):
         name = f"user-{next(self._numbers)}"

@@ -37,7 +37,8 @@ class Right:
     resource_type: ResourceType
     operation: Operation
     field: str = ""
-    """Path of the request's field that names them; a number there is a topic's id."""
+    """Path of the request's field that names them; a number there is a topic's id. It may end
+    with the `[key]` of a map."""
     is_pattern: bool = False
     """The field is a pattern: the right is needed on every name that begins as it does."""
 
@@ -71,6 +72,12 @@ _DESCRIBE_CLUSTER = Rule((Right(ResourceType.CLUSTER, _DESCRIBE),))
 _ALTER_CLUSTER = _change(Right(ResourceType.CLUSTER, Operation.ALTER))
 _RECOVER = Rule(usage=Usage.CHANGE, callers=Callers.NODES)
 """It must work while no user can be read."""
+_DEFINE_QUEUE = (
+    _group(_DELETE, "queue"),
+    _topic(_READ, "definition.bindings.topic"),
+    _topic(Operation.WRITE, "definition.settings[dead.letter.topic]"),
+)
+"""A queue has the rights of the group of its name. Who defines it can make it drop messages."""
 
 RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     "streamlog.v1.RecordService": {
@@ -108,6 +115,16 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "DeleteOffsets": _change(_group(_DELETE, "group"), _topic(_READ, "partitions.topic_id")),
         "DeleteGroup": _change(_group(_DELETE, "group")),
     },
+    "streamlog.v1.QueueService": {
+        "CreateQueue": _change(*_DEFINE_QUEUE),
+        "AlterQueue": Rule(_DEFINE_QUEUE, each=_topic(_READ), usage=Usage.CHANGE),
+        "DeleteQueue": _change(_group(_DELETE, "queue")),
+        "PurgeQueue": _change(_group(_DELETE, "queue")),
+        "DescribeQueue": Rule((_group(_DESCRIBE, "queue"),)),
+        "ListQueues": Rule(each=_group(_DESCRIBE)),
+        "Receive": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),
+        "Settle": Rule((_group(_READ, "queue"),), each=_topic(_READ)),
+    },
     "streamlog.v1.AdminService": {
         "CreateTopic": _change(_topic(Operation.CREATE, "name")),
         "AlterTopic": _change(_topic(Operation.ALTER_CONFIGS, "name")),
@@ -144,6 +161,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "Append": _NODES,
         "Bulk": _NODES,
     },
+    "streamlog.queues.v1.LeaderService": {"Call": _NODES},
     "streamlog.cluster.v1.ClusterService": {
         "DescribeNode": _NODES,
         "Execute": _NODES,

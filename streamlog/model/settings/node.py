@@ -259,7 +259,7 @@ class NodeConfig:
     # Consumer groups.
     groups_partitions: int = setting(
         IntegerSetting(16, 1, 1_000),
-        "Partitions of __consumer_offsets, when this node is the one that makes it; they never"
+        "Partitions of __consumer_offsets and __queues, when this node makes them; they never"
         " change afterwards.",
     )
     groups_replication_factor: int = setting(

@@ -1,0 +1,189 @@
+"""The coordinators of `__queues` on a node; one that leads runs the queues of its partition."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final
+
+from replication.errors import ReplicationError, StateMachineFailed
+from replication.group import GroupHost, ReplicatedGroup
+from replication.log import EntryCodec
+from replication.ports import Clock, Random
+from replication.transport.tasks import TaskOwner
+from streamlog.broker.error_mapping import to_streamlog_error
+from streamlog.cluster.cluster import Cluster
+from streamlog.coordinators.coordinator import Coordinator
+from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import QUEUES
+from streamlog.model.settings.live import LiveSettings
+from streamlog.model.settings.queue import PRIORITIES
+from streamlog.queues.core.definition import bound_topics, checked, named_topics
+from streamlog.queues.core.state import QueueMachine, QueueState, State, change_of
+from streamlog.queues.leader_calls import unavailable
+from streamlog.queues.logs import Logs
+from streamlog.queues.queue import Queue
+from streamlog.queues.topics import ends_of, require_topics
+from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
+from streamlog.v1 import queue_service_pb2 as pb
+
+RESTART_S: Final = 0.5
+
+_LOG = logging.getLogger(__name__)
+
+
+def log_failure(error: BaseException) -> None:
+    """Of a coordinator that can not replay its log, or a defect."""
+    defect = None if isinstance(error, ReplicationError) else error
+    _LOG.error("queue_coordinator_failed", exc_info=defect, extra={"reason": str(error)})
+
+
+def unknown_queue(name: str) -> StreamlogError:
+    """The error."""
+    return StreamlogError(Reason.UNKNOWN_QUEUE, f"no queue is named {name!r}", {"queue": name})
+
+
+class Leading:
+    """The queues of a partition, for one term."""
+
+    def __init__(
+        self, state: Callable[[], State], make: Callable[[QueueState], Queue], logs: Logs
+    ) -> None:
+        self._state, self._make, self._view = state, make, logs.view
+        self._tasks = TaskOwner(log_failure)
+        self._known: dict[int, None] = {}
+        """Ids of the queues that have a task."""
+        self.running: dict[int, Queue] = {}
+        self.failures: dict[int, str] = {}
+        """Why one is between two runs."""
+        self._is_on_duty = False
+
+    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+        return [self._follow_topics()]
+
+    def end(self, reason: Exception) -> None:
+        self._is_on_duty = False
+
+    def start_new(self) -> None:
+        """Run the queues that are not running."""
+        for name, stored in sorted(self._state().items()) if self._is_on_duty else ():
+            if (queue_id := stored.head.queue_id) not in self._known:
+                self._known[queue_id] = None
+                self._tasks.start(self._run(name, queue_id), f"queue {name}")
+
+    async def _follow_topics(self) -> None:
+        self._is_on_duty = True
+        try:
+            self.start_new()
+            while True:
+                await self._view.changed()
+                for queue in self.running.values():
+                    queue.follow_topics()
+        finally:
+            await self._tasks.stop()
+
+    async def _run(self, name: str, queue_id: int) -> None:
+        while (stored := self._state().get(name)) and stored.head.queue_id == queue_id:
+            self.running[queue_id] = self._make(stored)
+            try:
+                await self.running[queue_id].run()
+            except Exception as error:
+                self.failures[queue_id] = to_streamlog_error(error).message
+            finally:
+                del self.running[queue_id]
+            await asyncio.sleep(RESTART_S)
+            self.failures.pop(queue_id, None)
+        del self._known[queue_id]
+
+
+class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
+    """Of one partition."""
+
+    def __init__(
+        self,
+        group: ReplicatedGroup,
+        *,
+        codec: EntryCodec,
+        clock: Clock,
+        settings: LiveSettings,
+        logs: Logs,
+        random: Random,
+    ) -> None:
+        super().__init__(group, QueueMachine(), codec, clock, settings)
+        self._logs, self._random = logs, random
+
+    def begin(self) -> Leading:
+        def make(stored: QueueState) -> Queue:
+            return Queue(stored, self.execute, self._logs, self._clock, self._random)
+
+        return Leading(lambda: self.state, make, self._logs)
+
+    def follow(self, leading: Leading, records: Sequence[QueueChange], state: State) -> None:
+        if any(each.head.revision == 1 for each in records):
+            leading.start_new()
+
+    def machine_failed(self, failure: StateMachineFailed) -> None:
+        log_failure(failure)
+
+    def task_failed(self, error: BaseException) -> None:
+        log_failure(error)
+
+    async def create(self, request: pb.CreateQueueRequest) -> pb.CreateQueueResponse:
+        """See the proto file."""
+        definition = checked(request.definition)
+        await require_topics(self._logs.view, named_topics(definition))
+        ends = await ends_of(self._logs, bound_topics(definition) if request.from_end else ())
+        head = QueueHead(
+            name=request.queue,
+            queue_id=self._random.getrandbits(64),
+            revision=1,
+            created_at_ms=self._clock.wall_ms(),
+        )
+        change = change_of(head, {at: (end,) * PRIORITIES for at, end in ends.items()}, {}, {})
+        change.definition.CopyFrom(definition)
+        return pb.CreateQueueResponse(created=bool(await self.execute(change)))
+
+    async def queue(self, name: str) -> Queue:
+        """Raises UNKNOWN_QUEUE, LEADER_NOT_AVAILABLE."""
+        stored = self.state.get(name) or await self.read(lambda state: state.get(name))
+        if stored is None:
+            raise unknown_queue(name)
+        leading, queue_id = self.leading(), stored.head.queue_id
+        if queue_id not in leading.running:
+            raise unavailable(f"queue {name}: {leading.failures.get(queue_id, 'it is starting')}")
+        return leading.running[queue_id]
+
+
+class QueueCoordinators(Coordinators[QueueCoordinator]):
+    """Of a node; as many, with as many replicas, as those of consumer groups."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        cluster: Cluster,
+        host: GroupHost,
+        codec: EntryCodec,
+        clock: Clock,
+        logs: Logs,
+        random: Random,
+    ) -> None:
+        topic = InternalTopic(
+            QUEUES,
+            settings,
+            cluster,
+            lambda now: (now.groups_partitions, now.groups_replication_factor),
+        )
+        super().__init__(topic, cluster, host)
+        self._make = partial(
+            QueueCoordinator, codec=codec, clock=clock, settings=settings, logs=logs, random=random
+        )
+
+    def make(self, group: ReplicatedGroup) -> QueueCoordinator:
+        return self._make(group)
+
+    def failed(self, error: BaseException) -> None:
+        log_failure(error)

@@ -1,0 +1,1 @@
+"""What a queue stores and decides; pure."""

@@ -1,0 +1,82 @@
+"""Which names and definitions a queue may have."""
+
+from __future__ import annotations
+
+import re
+from copy import deepcopy
+from typing import Final
+
+from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.record_filter import check_filter
+from streamlog.model.settings.queue import QUEUE_SETTINGS, QueueConfig
+from streamlog.model.settings.setting import refusal, unknown_key
+from streamlog.v1.queue_service_pb2 import AlterQueueRequest, QueueDefinition
+
+BINDINGS_MAX: Final = 64
+DEFINITION_BYTES_MAX: Final = 64 << 10
+DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
+_NAME: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
+
+
+def check_queue_name(name: str) -> None:
+    """Raises INVALID_REQUEST."""
+    if not _NAME.fullmatch(name):
+        why = f"queue name {name[:255]!a} is not allowed: 1 to 200 characters of [a-zA-Z0-9._-]"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+def check_range(name: str, value: int, least: int, most: int) -> None:
+    """Raises INVALID_REQUEST."""
+    if not least <= value <= most:
+        why = f"{name} is {value}, allowed are {least} to {most}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+def bound_topics(definition: QueueDefinition) -> list[str]:
+    """Each once."""
+    return list(dict.fromkeys(each.topic for each in definition.bindings))
+
+
+def named_topics(definition: QueueDefinition) -> list[str]:
+    """The dead-letter topic, too."""
+    dead_letters = definition.settings.get(DEAD_LETTER_TOPIC)
+    return bound_topics(definition) + ([dead_letters] if dead_letters else [])
+
+
+def checked(definition: QueueDefinition) -> QueueDefinition:
+    """With its settings in their stored form. Raises StreamlogError."""
+    check_range("the definition's size in bytes", definition.ByteSize(), 0, DEFINITION_BYTES_MAX)
+    check_range("the number of bindings", len(definition.bindings), 1, BINDINGS_MAX)
+    config = QueueConfig.from_overrides(definition.settings)
+    for name in named_topics(definition):
+        check_topic_name(name)
+        check_not_internal(name)
+    for each in definition.bindings:
+        check_filter(each.filter)
+    if config.dead_letter_topic in bound_topics(definition):
+        allowed = "a topic that the queue does not read"
+        raise refusal(DEAD_LETTER_TOPIC, config.dead_letter_topic, allowed)
+    if config.dead_letter_expired and not config.dead_letter_topic:
+        raise refusal("dead.letter.expired", "true", f"only with a {DEAD_LETTER_TOPIC}")
+    return QueueDefinition(
+        bindings=definition.bindings, settings=config.overrides(), labels=definition.labels
+    )
+
+
+def altered(before: QueueDefinition, request: AlterQueueRequest) -> QueueDefinition:
+    """Raises StreamlogError."""
+    after = deepcopy(before)
+    for key in request.reset_settings:
+        if key not in QUEUE_SETTINGS:
+            raise unknown_key(key, QUEUE_SETTINGS, "a queue")
+        if key in after.settings:
+            del after.settings[key]
+    for key in request.remove_labels:
+        if key in after.labels:
+            del after.labels[key]
+    if request.definition.bindings:
+        after.ClearField("bindings")
+    after.MergeFrom(request.definition)
+    return checked(after)

@@ -1,0 +1,223 @@
+"""Decides what becomes of a queue's messages, ahead of its log.
+
+| from | to | when |
+|---|---|---|
+| READY | LEASED | a worker receives it |
+| READY | closed, or DEAD | it expires |
+| READY, LEASED, DELAYED | closed | the holder of its newest lease acknowledges it |
+| LEASED | DELAYED | nack, release, or the lease ends |
+| LEASED | DEAD | reject, or its last delivery fails |
+| DELAYED | READY | the delay ends |
+| DEAD | SENDING, closed | it is stored as a dead letter |
+
+Invariant: leases run on the monotonic clock. A new dispatcher grants each its whole length again, but no
+more than CLOCK_MARGIN_MS beyond its end by the wall clock.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from copy import deepcopy
+from typing import Final, NamedTuple
+
+from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
+from streamlog.queues.core.open_messages import OpenMessages
+from streamlog.queues.core.state import (
+    DEAD,
+    DELAYED,
+    LEASED,
+    READY,
+    SENDING,
+    Delivery,
+    Message,
+    PartitionId,
+    QueueState,
+    change_of,
+)
+from streamlog.queues.core.throttle import Throttle
+from streamlog.queues.v1.queues_pb2 import QueueChange
+from streamlog.v1 import queue_service_pb2 as pb
+
+CLOCK_MARGIN_MS: Final = 60_000
+RECEIVE_BYTES: Final = 1 << 20
+ERROR_BYTES_MAX: Final = 256
+
+
+class Now(NamedTuple):
+    """One moment on both clocks."""
+
+    monotonic_ms: float
+    wall_ms: int
+
+
+Lease = tuple[int, Message, Delivery]
+
+
+class Dispatcher:
+    """Of one queue; it is thrown away when one of its changes is not committed."""
+
+    def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
+        self.head, self.definition = deepcopy(stored.head), stored.definition
+        self.config = QueueConfig.from_overrides(self.definition.settings)
+        self.cursors = dict(stored.cursors)
+        self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
+        self.counted: Counter[str] = Counter()
+        """By the fields of the totals, since the last change."""
+        self._random = random
+        self._moved: dict[PartitionId, tuple[int, ...]] = {}
+        self._is_redefined = False
+        for id_ in stored.messages:
+            delivery = self.open.delivery(id_)
+            if delivery.phase in (LEASED, DELAYED):
+                left_ms = max(0, delivery.until_ms - now.wall_ms)
+                left_ms += CLOCK_MARGIN_MS if delivery.phase == LEASED else 0
+                self.open.set_timer(id_, now.monotonic_ms + min(left_ms, delivery.duration_ms))
+            elif delivery.phase == READY:
+                self._watch_expiry(id_, now)
+
+    def next_change(self) -> QueueChange:
+        """All that was decided since the last one."""
+        self.head.revision += 1
+        for name, count in self.counted.items():
+            setattr(self.head.totals, name, getattr(self.head.totals, name) + count)
+        opened, deliveries, closed = self.open.take_changes()
+        change = change_of(self.head, self._moved, opened, deliveries)
+        change.closed.extend(closed)
+        if self._is_redefined:
+            change.definition.CopyFrom(self.definition)
+        self._moved, self.counted, self._is_redefined = {}, Counter(), False
+        # A protobuf message keeps the memory of all that it ever held.
+        self.head = deepcopy(self.head)
+        return change
+
+    @property
+    def has_read(self) -> bool:
+        """A cursor has moved since the last change."""
+        return bool(self._moved)
+
+    def redefine(self, definition: pb.QueueDefinition) -> None:
+        """Leases and delays that run keep their ends."""
+        self.definition, self._is_redefined = definition, True
+        self.config = QueueConfig.from_overrides(definition.settings)
+        self.open.arrange(self.config)
+        self.throttle = Throttle(self.config)
+
+    def move(self, partition: PartitionId, offsets: tuple[int, ...]) -> None:
+        """Set a cursor; without offsets, remove it."""
+        self.cursors[partition] = self._moved[partition] = offsets
+        if not offsets:
+            del self.cursors[partition]
+
+    def admit(self, message: Message, now: Now) -> None:
+        """A record that was read."""
+        self.head.next_message_id = (id_ := self.head.next_message_id) + 1
+        self.open.open(id_, message)
+        self._watch_expiry(id_, now)
+
+    def drop(self, ids: Iterable[int]) -> int:
+        """Those that are open, unless they may be dead letters already; returns how many."""
+        held = self.open
+        dropped = [i for i in ids if i in held.messages and i not in held.by_phase[SENDING]]
+        for id_ in dropped:
+            held.close(id_)
+        return len(dropped)
+
+    def tick(self, now: Now) -> None:
+        """End the leases, delays and lives whose time is up."""
+        for id_ in self.open.timed_out(now.monotonic_ms):
+            delivery = self.open.delivery(id_)
+            if delivery.phase == LEASED:
+                self._failed(id_, 0, f"its lease of {delivery.duration_ms} ms ended", now)
+                continue
+            if delivery.phase == DELAYED:
+                self._put(id_, READY)
+            self._watch_expiry(id_, now)
+
+    def lease(self, count: int, lease_ms: int, now: Now, *, several_per_key: bool) -> list[Lease]:
+        """Call `tick` first, and `next_change` before the next: a revision leases a message once."""
+        leases: list[Lease] = []
+        held, room, revision = self.open, RECEIVE_BYTES, self.head.revision + 1
+        until_ms = now.wall_ms + lease_ms
+        for id_ in held.in_turn(several_per_key=several_per_key):
+            message, before = held.messages[id_], held.delivery(id_)
+            room -= message.size_bytes
+            is_full = len(leases) == count or (leases and room < 0)
+            if is_full or self.throttle.next_ms > now.monotonic_ms:
+                break
+            first_at_ms = before.first_at_ms or now.wall_ms
+            leased = Delivery(
+                LEASED, before.attempts + 1, revision, first_at_ms, until_ms, lease_ms
+            )
+            held.put(id_, leased)
+            held.set_timer(id_, now.monotonic_ms + lease_ms)
+            self.throttle.delivered(now.monotonic_ms)
+            self.counted["redeliveries"] += before.attempts > 0
+            leases.append((id_, message, leased))
+        self.counted["deliveries"] += len(leases)
+        return leases
+
+    def settle(self, id_: int, lease: int, how: pb.Settlement, now: Now) -> pb.SettleResult:
+        """Take a worker's word on one lease."""
+        if id_ not in self.open.messages:
+            return pb.SETTLE_RESULT_GONE
+        delivery, disposition = self.open.delivery(id_), how.disposition
+        if not lease or delivery.lease != lease or delivery.phase >= DEAD:
+            return pb.SETTLE_RESULT_LEASE_ENDED
+        if disposition == pb.DISPOSITION_ACK:
+            self.open.close(id_)
+            self.counted["acknowledged"] += 1
+            self.throttle.ended(id_, now.monotonic_ms, failed=False)
+            return pb.SETTLE_RESULT_OK
+        if delivery.phase != LEASED:
+            return pb.SETTLE_RESULT_LEASE_ENDED
+        is_timed = how.HasField("duration_ms")
+        if disposition == pb.DISPOSITION_EXTEND:
+            self._wait(id_, LEASED, how.duration_ms if is_timed else delivery.duration_ms, now)
+        elif disposition == pb.DISPOSITION_RELEASE:
+            self.open.put(id_, delivery._replace(attempts=delivery.attempts - 1))
+            self._wait(id_, DELAYED, how.duration_ms, now)
+        elif disposition == pb.DISPOSITION_NACK:
+            delay_ms = how.duration_ms if is_timed else self._backoff_ms(delivery.attempts)
+            self._failed(id_, delay_ms, how.error or "its last delivery failed", now)
+        else:
+            self._failed(id_, None, how.error or "rejected", now)
+        return pb.SETTLE_RESULT_OK
+
+    def _failed(self, id_: int, delay_ms: int | None, error: str, now: Now) -> None:
+        """Without a delay it is not tried again."""
+        self.throttle.ended(id_, now.monotonic_ms, failed=True)
+        was_last = 0 < self.config.max_deliveries <= self.open.delivery(id_).attempts
+        if delay_ms is None or (was_last and self.config.dead_letter_topic):
+            self._put(id_, DEAD, error)
+        else:
+            self._wait(id_, DELAYED, delay_ms, now)
+
+    def _backoff_ms(self, attempts: int) -> int:
+        config = self.config
+        delay_ms = config.backoff_ms
+        if config.backoff == "exponential":
+            delay_ms = max(delay_ms, min(delay_ms << min(attempts - 1, 32), config.backoff_max_ms))
+        jitter = self._random() * config.backoff_jitter_percent / 100
+        return min(int(delay_ms * (1 + jitter)), DURATION_MS_MAX)
+
+    def _watch_expiry(self, id_: int, now: Now) -> None:
+        if not (expires_at_ms := self.open.messages[id_].expires_at_ms):
+            return
+        if (left_ms := expires_at_ms - now.wall_ms) > 0:
+            self.open.set_timer(id_, now.monotonic_ms + min(left_ms, DURATION_MS_MAX))
+            return
+        self.counted["expired"] += 1
+        if self.config.dead_letter_expired:
+            self._put(id_, DEAD, "expired")
+        else:
+            self.open.close(id_)
+
+    def _wait(self, id_: int, phase: int, duration_ms: int, now: Now) -> None:
+        before, until_ms = self.open.delivery(id_), now.wall_ms + duration_ms
+        self.open.put(id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=duration_ms))
+        self.open.set_timer(id_, now.monotonic_ms + duration_ms)
+
+    def _put(self, id_: int, phase: int, error: str = "") -> None:
+        kept = error[:ERROR_BYTES_MAX].encode()[:ERROR_BYTES_MAX].decode(errors="ignore")
+        self.open.put(id_, self.open.delivery(id_)._replace(phase=phase, error=kept))

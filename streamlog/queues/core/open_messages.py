@@ -1,0 +1,172 @@
+"""A queue's open messages at its coordinator: which is next, whose time is up, and what has changed.
+
+Invariant: a message is offered when it is READY and, with order per key, is the first of its key and no
+other of them is leased. Dead ones hold up nobody.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, deque
+from collections.abc import Iterator
+from math import inf
+from typing import Final
+
+from sortedcontainers import SortedList
+
+from streamlog.model.settings.queue import QueueConfig
+from streamlog.queues.core.state import DEAD, LEASED, READY, Delivery, Message, QueueState
+
+NEW: Final = Delivery()
+READ_AHEAD: Final = 2_000
+READ_AHEAD_BYTES: Final = 8 << 20
+"""While a level offers so many messages or bytes, no more are read for it."""
+
+
+class _Level:
+    def __init__(self) -> None:
+        self.offered: SortedList[int] = SortedList()
+        self.offered_bytes = self.open = 0
+
+
+class OpenMessages:
+    """Changed by `open`, `put` and `close` only."""
+
+    def __init__(self, stored: QueueState, config: QueueConfig) -> None:
+        self.messages = stored.messages.copy()
+        self._deliveries = stored.deliveries.copy()
+        self._deadlines: dict[int, float] = {}
+        self._timers: list[tuple[float, int]] = []
+        """A heap; entries that differ from `_deadlines` are void."""
+        self._opened: dict[int, Message] = {}
+        self._changed: dict[int, Delivery] = {}
+        self._closed: list[int] = []
+        self.arrange(config)
+
+    def arrange(self, config: QueueConfig) -> None:
+        """By other settings."""
+        self._by_key = config.order == "key"
+        self._levels = [_Level() for _ in range(config.priority_levels)]
+        self._share = max(1, config.max_open // config.priority_levels)
+        self._offered: dict[int, _Level] = {}
+        self._lines: dict[int, deque[int]] = {}
+        self._leased: Counter[int] = Counter()
+        """These two by key."""
+        self.by_phase: list[dict[int, None]] = [{} for _ in range(5)]
+        for id_ in self.messages:
+            self._moved(id_, None, self.delivery(id_).phase)
+
+    def delivery(self, id_: int) -> Delivery:
+        """Of an open message."""
+        return self._deliveries.get(id_, NEW)
+
+    def has_room(self, level: int) -> bool:
+        """For one more."""
+        at = self._levels[level]
+        wanted = len(at.offered) < READ_AHEAD and at.offered_bytes < READ_AHEAD_BYTES
+        return wanted and at.open < self._share
+
+    @property
+    def has_offers(self) -> bool:
+        """Something can be delivered."""
+        return bool(self._offered)
+
+    def in_turn(self, *, several_per_key: bool) -> Iterator[int]:
+        """What can be delivered; the caller leases each before it asks for the next."""
+        for level in reversed(self._levels):
+            while level.offered:
+                id_ = level.offered[0]
+                line = self._lines.get(self.messages[id_].key_hash) if several_per_key else None
+                for each in line or (id_,):
+                    if self.delivery(each).phase != READY:
+                        break
+                    yield each
+
+    def open(self, id_: int, message: Message) -> None:
+        """As READY."""
+        self.messages[id_] = self._opened[id_] = message
+        self._moved(id_, None, READY)
+
+    def put(self, id_: int, delivery: Delivery) -> None:
+        """Its timer ends."""
+        before = self.delivery(id_).phase
+        self._deliveries[id_] = self._changed[id_] = delivery
+        self._deadlines.pop(id_, None)
+        self._moved(id_, before, delivery.phase)
+
+    def close(self, id_: int) -> None:
+        """The queue is done with it."""
+        self._deadlines.pop(id_, None)
+        self._moved(id_, self._deliveries.pop(id_, NEW).phase, None)
+        del self.messages[id_]
+        self._closed.append(id_)
+
+    @property
+    def has_changes(self) -> bool:
+        """Beside those that reading again would bring back."""
+        return bool(self._changed or self._closed)
+
+    def take_changes(self) -> tuple[dict[int, Message], dict[int, Delivery], list[int]]:
+        """What was opened, put and closed since the last call."""
+        changes = self._opened, self._changed, self._closed
+        self._opened, self._changed, self._closed = {}, {}, []
+        return changes
+
+    def set_timer(self, id_: int, deadline_ms: float) -> None:
+        """A message has one."""
+        self._deadlines[id_] = deadline_ms
+        heapq.heappush(self._timers, (deadline_ms, id_))
+        if len(self._timers) > 2 * len(self._deadlines) + READ_AHEAD:
+            self._timers = sorted((at_ms, each) for each, at_ms in self._deadlines.items())
+
+    def next_timer_ms(self) -> float:
+        """Infinite when there is none."""
+        while self._timers and self._deadlines.get(self._timers[0][1]) != self._timers[0][0]:
+            heapq.heappop(self._timers)
+        return self._timers[0][0] if self._timers else inf
+
+    def timed_out(self, now_ms: float) -> Iterator[int]:
+        """Earliest first."""
+        while self.next_timer_ms() <= now_ms:
+            del self._deadlines[id_ := self._timers[0][1]]
+            yield id_
+
+    def _moved(self, id_: int, before: int | None, after: int | None) -> None:
+        """From one phase to another; None: it is not open."""
+        message = self.messages[id_]
+        if before is None:
+            self._level_of(message).open += 1
+        else:
+            del self.by_phase[before][id_]
+        if after is None:
+            self._level_of(message).open -= 1
+        else:
+            self.by_phase[after][id_] = None
+        if not (key := message.key_hash) or not self._by_key:
+            self._offer(id_, after == READY)
+            return
+        line = self._lines.setdefault(key, deque())
+        was_in_line, is_in_line = (each is not None and each < DEAD for each in (before, after))
+        if is_in_line and not was_in_line:
+            line.append(id_)
+        elif was_in_line and not is_in_line:
+            line.remove(id_)
+            self._offer(id_, False)
+        self._leased[key] += (after == LEASED) - (before == LEASED)
+        if line:
+            self._offer(line[0], line[0] in self.by_phase[READY] and not self._leased[key])
+        else:
+            del self._lines[key], self._leased[key]
+
+    def _offer(self, id_: int, is_offered: bool) -> None:
+        if is_offered and id_ not in self._offered:
+            level = self._offered[id_] = self._level_of(self.messages[id_])
+            level.offered.add(id_)
+            level.offered_bytes += self.messages[id_].size_bytes
+        elif not is_offered and id_ in self._offered:
+            level = self._offered.pop(id_)
+            level.offered.remove(id_)
+            level.offered_bytes -= self.messages[id_].size_bytes
+
+    def _level_of(self, message: Message) -> _Level:
+        return self._levels[min(message.priority, len(self._levels) - 1)]

@@ -1,0 +1,177 @@
+"""What is replicated of queues, and the state machine that keeps it. It decides nothing but whether a
+change follows the one before.
+
+Invariant: a record below its cursor is an open message, or the queue is done with it.
+Invariant: a state and the protobuf messages in it are never changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, Final, NamedTuple, TypeVar
+
+from replication.runtime.machine import Decision, StateMachine
+from replication.types import Offset
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead, QueuesSnapshot
+from streamlog.v1.queue_service_pb2 import QueueDefinition
+
+QUEUES_MAX: Final = 256
+"""Of one coordinator."""
+
+READY: Final = 0
+LEASED: Final = 1
+DELAYED: Final = 2
+DEAD: Final = 3
+SENDING: Final = 4
+"""Dead, and in the batch that the outbox names."""
+
+PartitionId = tuple[int, int]
+"""A topic's id and a number."""
+
+
+class Message(NamedTuple):
+    """What must be known of a record without reading it again."""
+
+    topic_id: int
+    partition: int
+    offset: int
+    size_bytes: int
+    key_hash: int
+    """0: it has no key."""
+    priority: int
+    timestamp_ms: int
+    expires_at_ms: int
+    """0: never."""
+
+
+class Delivery(NamedTuple):
+    """How an open message stands."""
+
+    phase: int = READY
+    attempts: int = 0
+    lease: int = 0
+    """The revision that granted the newest lease."""
+    first_at_ms: int = 0
+    until_ms: int = 0
+    """End of the lease or delay by the wall clock."""
+    duration_ms: int = 0
+    error: str = ""
+
+
+Row = TypeVar("Row", Message, Delivery)
+Cursors = Mapping[PartitionId, tuple[int, ...]]
+"""The next offset to read, for each priority."""
+
+
+@dataclass(frozen=True)
+class QueueState:
+    """Messages are by their ids, which rise in the order of reading."""
+
+    head: QueueHead
+    definition: QueueDefinition
+    cursors: Cursors
+    messages: dict[int, Message]
+    deliveries: dict[int, Delivery]
+
+    @cached_property
+    def snapshot(self) -> bytes:
+        """Kept, so that a snapshot costs nothing for idle queues."""
+        deliveries = dict(sorted(self.deliveries.items()))
+        change = change_of(self.head, self.cursors, self.messages, deliveries)
+        change.definition.CopyFrom(self.definition)
+        return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
+
+
+State = Mapping[str, QueueState]
+
+
+class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
+    """A command is the record that it asks for; the response says whether it was taken."""
+
+    def initial(self) -> State:
+        return {}
+
+    def decide(self, state: State, command: QueueChange) -> Decision[QueueChange]:
+        head = command.head
+        known = state.get(head.name)
+        if head.revision > 1:
+            before = known and (known.head.queue_id, known.head.revision + 1)
+            follows = before == (head.queue_id, head.revision)
+        elif known is None and len(state) >= QUEUES_MAX:
+            why = f"the coordinator of {head.name} has {QUEUES_MAX} queues, the most that it takes"
+            raise StreamlogError(Reason.TOO_MANY_QUEUES, why, {"queue": head.name})
+        elif known is not None and known.definition != command.definition:
+            why = f"queue {head.name} exists with other bindings, settings or labels"
+            raise StreamlogError(Reason.QUEUE_EXISTS, why, {"queue": head.name})
+        else:
+            follows = known is None
+        return Decision((command,) if follows else (), follows)
+
+    def replay(self, state: State, record: QueueChange, offset: Offset) -> State:
+        name = record.head.name
+        if record.deleted:
+            return {each: queue for each, queue in state.items() if each != name}
+        return {**state, name: _changed(state.get(name), record)}
+
+    def encode(self, record: QueueChange) -> bytes:
+        return record.SerializeToString(deterministic=True)
+
+    def decode(self, data: bytes) -> QueueChange:
+        return QueueChange.FromString(data)
+
+    def snapshot(self, state: State) -> bytes:
+        return b"".join(state[name].snapshot for name in sorted(state))
+
+    def restore(self, data: bytes) -> State:
+        queues = QueuesSnapshot.FromString(data).queues
+        return {each.head.name: _changed(None, each) for each in queues}
+
+
+def change_of(
+    head: QueueHead,
+    cursors: Cursors,
+    opened: Mapping[int, Message],
+    deliveries: Mapping[int, Delivery],
+) -> QueueChange:
+    """As it is stored."""
+    return QueueChange(
+        head=head,
+        cursors=[
+            {"topic_id": topic_id, "partition": number, "offsets": offsets}
+            for (topic_id, number), offsets in sorted(cursors.items())
+        ],
+        opened=_columns(Message, opened),
+        deliveries=_columns(Delivery, deliveries),
+    )
+
+
+def _changed(before: QueueState | None, change: QueueChange) -> QueueState:
+    before = before or QueueState(change.head, change.definition, {}, {}, {})
+    cursors = dict(before.cursors)
+    for each in change.cursors:
+        cursors[each.topic_id, each.partition] = tuple(each.offsets)
+        if not each.offsets:
+            del cursors[each.topic_id, each.partition]
+    messages, deliveries = before.messages.copy(), before.deliveries.copy()
+    messages.update(_rows(Message, change.opened))
+    deliveries.update(_rows(Delivery, change.deliveries))
+    for id_ in change.closed:
+        messages.pop(id_, None)
+        deliveries.pop(id_, None)
+    definition = change.definition if change.HasField("definition") else before.definition
+    return QueueState(change.head, definition, cursors, messages, deliveries)
+
+
+def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
+    columns = zip(*rows.values(), strict=True)
+    return dict(zip(kind._fields, columns, strict=False), id=tuple(rows))
+
+
+def _rows(kind: type[Row], columns: Any) -> Iterator[tuple[int, Row]]:
+    if not columns.id:
+        return iter(())
+    rows = zip(*(getattr(columns, name)[:] for name in kind._fields), strict=True)
+    return zip(columns.id, map(kind._make, rows), strict=True)

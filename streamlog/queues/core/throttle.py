@@ -1,0 +1,58 @@
+"""When a queue may deliver: its pause, its rate limit and its circuit breaker. A new coordinator begins
+the last two afresh."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from math import inf
+from typing import Final
+
+from streamlog.model.settings.queue import QueueConfig
+from streamlog.model.settings.topic import UNLIMITED
+
+BREAKER_MESSAGES: Final = 100
+BURST_MS: Final = 100
+"""Of the rate, so much may be saved up."""
+
+
+class Throttle:
+    """Times are of the monotonic clock."""
+
+    def __init__(self, config: QueueConfig) -> None:
+        self._config = config
+        rate = config.deliveries_per_second
+        self._interval_ms = 0.0 if rate == UNLIMITED else 1_000 / rate
+        self._has_failed: OrderedDict[int, bool] = OrderedDict()
+        """By message, so that one that fails again and again trips nothing."""
+        self._failures = 0
+        self.tripped_until_ms = -inf
+        self.next_ms = inf if config.paused else -inf
+        """From when on the next message may be delivered."""
+
+    def delivered(self, now_ms: float) -> None:
+        """One message."""
+        self.next_ms = max(self.next_ms, now_ms - BURST_MS) + self._interval_ms
+
+    def ended(self, id_: int, now_ms: float, *, failed: bool) -> None:
+        """A delivery."""
+        if self._config.breaker_percent == UNLIMITED or now_ms < self.tripped_until_ms:
+            return
+        self._failures += failed - self._has_failed.pop(id_, False)
+        self._has_failed[id_] = failed
+        if len(self._has_failed) > BREAKER_MESSAGES:
+            self._failures -= self._has_failed.popitem(last=False)[1]
+        if self._failures >= self._config.breaker_percent:
+            self._has_failed, self._failures = OrderedDict(), 0
+            self.tripped_until_ms = now_ms + self._config.breaker_pause_ms
+            self.next_ms = max(self.next_ms, self.tripped_until_ms)
+
+    def why_paused(self, now_ms: float) -> str:
+        """Empty: it is not."""
+        if self._config.paused:
+            return "by its setting paused"
+        if now_ms >= self.tripped_until_ms:
+            return ""
+        return (
+            f"by its breaker for {(self.tripped_until_ms - now_ms) / 1_000:.0f} s more:"
+            f" {self._config.breaker_percent} of the last {BREAKER_MESSAGES} messages failed"
+        )

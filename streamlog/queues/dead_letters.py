@@ -1,0 +1,123 @@
+"""Stores a queue's dead messages in its dead-letter topic, each exactly once.
+
+A batch is committed to the queue's log, with a producer epoch of its own, before it is sent. Whoever finds
+it there sends it again, and the topic knows a repetition by that epoch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from itertools import islice
+from typing import Final
+
+from replication.ports import Clock
+from streamlog.coordinators.internal_topic import partition_of
+from streamlog.model.dead_letter import QUEUE_HEADER, TIMESTAMP_HEADER, dead_letter_headers
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.record_set import HEADERS_MAX
+from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.core.state import DEAD, SENDING
+from streamlog.queues.logs import Logs
+from streamlog.v1.record_pb2 import Record
+
+BATCH_RECORDS: Final = 250
+BATCH_BYTES: Final = 512 << 10
+RETRY_S: Final = 0.25
+
+
+class DeadLetters:
+    """Of one dispatcher."""
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        logs: Logs,
+        clock: Clock,
+        commit: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._queue, self._logs, self._clock, self._commit = dispatcher, logs, clock, commit
+        self._due = asyncio.Event()
+        self.problem = ""
+
+    @property
+    def waiting(self) -> int:
+        """Messages."""
+        return sum(len(self._queue.open.by_phase[phase]) for phase in (DEAD, SENDING))
+
+    def look_for_work(self) -> None:
+        """After messages may have died."""
+        if self.waiting:
+            self._due.set()
+
+    async def run(self) -> None:
+        """Until it is cancelled."""
+        while True:
+            try:
+                if self._queue.open.by_phase[SENDING]:
+                    await self._send()
+                elif self.waiting:
+                    await self._begin_batch()
+                else:
+                    self._due.clear()
+                    await self._due.wait()
+                    continue
+                await self._commit()
+                self.problem = ""
+            except StreamlogError as error:
+                self.problem = f"dead letters wait: {error.message}"
+                await asyncio.sleep(RETRY_S)
+
+    async def _begin_batch(self) -> None:
+        queue, name = self._queue, self._queue.config.dead_letter_topic
+        if (topic := self._logs.view.topic(name)) is None:
+            raise StreamlogError(Reason.UNKNOWN_TOPIC, f"dead.letter.topic {name!r} does not exist")
+        to = topic.topic_id, partition_of(queue.head.name, len(topic.partitions))
+        outbox = await self._logs.next_outbox(queue.head.outbox, to)
+        queue.head.outbox.CopyFrom(outbox)
+        room = BATCH_BYTES
+        for number, id_ in enumerate(list(islice(queue.open.by_phase[DEAD], BATCH_RECORDS))):
+            if (room := room - queue.open.messages[id_].size_bytes) < 0 and number:
+                break
+            queue.open.put(id_, queue.open.delivery(id_)._replace(phase=SENDING))
+
+    async def _send(self) -> None:
+        queue, ids = self._queue, sorted(self._queue.open.by_phase[SENDING])
+        if self._logs.is_deleted(queue.head.outbox.topic_id):
+            for id_ in ids:
+                queue.open.put(id_, queue.open.delivery(id_)._replace(phase=DEAD))
+            return
+        records = await self._logs.records([queue.open.messages[id_] for id_ in ids])
+        letters = [self._letter(i, r) for i, r in zip(ids, records, strict=True) if r is not None]
+        if letters:
+            await self._logs.append(queue.head.outbox, letters)
+        for id_ in ids:
+            queue.open.close(id_)
+        queue.counted.update(dead_letters=len(letters), deleted=len(ids) - len(letters))
+
+    def _letter(self, id_: int, record: Record) -> Record:
+        """Without the record's id, expiry and age, which would act again."""
+        message, delivery = self._queue.open.messages[id_], self._queue.open.delivery(id_)
+        topic = self._logs.view.topic_by_id(message.topic_id)
+        headers = dead_letter_headers(
+            (
+                (each.name, each.value if each.HasField("value") else None)
+                for each in record.headers
+            ),
+            topic=topic.name if topic else "",
+            partition=message.partition,
+            offset=message.offset,
+            attempts=delivery.attempts,
+            error=delivery.error,
+            time_ms=self._clock.wall_ms(),
+        )
+        headers += (
+            (QUEUE_HEADER, self._queue.head.name.encode()),
+            (TIMESTAMP_HEADER, b"%d" % message.timestamp_ms),
+        )
+        return Record(
+            key=record.key if record.HasField("key") else None,
+            value=record.value if record.HasField("value") else None,
+            headers=[{"name": name, "value": value} for name, value in headers[-HEADERS_MAX:]],
+            timestamp_delta_ms=self._clock.wall_ms(),
+        )

@@ -1,0 +1,216 @@
+"""Calls to the leader of a partition, on this node or another.
+
+All calls to one node share a stream, since thousands may wait at a time, and for as long as they like.
+Pings tell a node that has nothing to say from one that is gone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+from google.protobuf.message import Message
+
+from replication.group import GroupHost
+from replication.ports import CallFailed, Channel, ClientStream, Network, ServerStream, Service
+from replication.transport.tasks import TaskOwner
+from replication.types import NodeId
+from streamlog.broker.duplex import run_duplex
+from streamlog.broker.error_mapping import parse, to_proto, to_streamlog_error
+from streamlog.broker.leaders import known_leader
+from streamlog.broker.partition import Partition
+from streamlog.broker.partitions import Partitions
+from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.core.state import PartitionId
+from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
+
+SERVICE: Final = "streamlog.queues.v1.LeaderService"
+CALLS_MAX: Final = 100_000
+"""Open at one other node."""
+PING_S: Final = 0.5
+SILENCE_S: Final = 3.0
+
+RequestT = TypeVar("RequestT", bound=Message)
+ResponseT = TypeVar("ResponseT", bound=Message)
+
+
+def unavailable(why: str) -> StreamlogError:
+    """Nothing was done, and another try may succeed."""
+    return StreamlogError(Reason.LEADER_NOT_AVAILABLE, why, retry_after_ms=50)
+
+
+class LeaderCalls:
+    """Both ends, of one node."""
+
+    def __init__(
+        self,
+        node_id: int,
+        view: ClusterView,
+        host: GroupHost,
+        partitions: Partitions,
+        network: Network,
+        on_defect: Callable[[BaseException], None],
+    ) -> None:
+        self._node_id, self._view, self._host = node_id, view, host
+        self._partitions, self._network, self._on_defect = partitions, network, on_defect
+        self._handlers: dict[str, tuple[type[Message], Callable[[Partition, Any], Any]]] = {}
+        self._links: dict[NodeId, _Link] = {}
+        self._tasks = TaskOwner(on_defect)
+
+    def register(
+        self,
+        method: str,
+        kind: type[RequestT],
+        handler: Callable[[Partition, RequestT], Awaitable[Message]],
+    ) -> None:
+        """The handler is cancelled with its caller."""
+        self._handlers[method] = kind, handler
+
+    def service(self) -> Service:
+        """For other nodes."""
+        return Service(SERVICE, {}, {"Call": self._serve}, nodes_only=True)
+
+    async def stop(self) -> None:
+        """Open calls to other nodes fail."""
+        await self._tasks.stop()
+
+    async def call(
+        self, to: PartitionId, method: str, request: Message, answer: type[ResponseT]
+    ) -> ResponseT:
+        """One try. Raises StreamlogError: the handler's, LEADER_NOT_AVAILABLE, or LEADERSHIP_LOST when
+        the outcome is unknown."""
+        partition = self._view.partition(*to)
+        leader = known_leader(self._host, self._node_id, partition.group_id) if partition else None
+        if leader is None or (address := self._view.address_of(leader.node_id)) is None:
+            raise unavailable(f"no leader of {self._name_of(to)} is known")
+        if leader.node_id == self._node_id:
+            response: ResponseT = await self._handle(to, method, request)
+            return response
+        link = self._links.get(leader.node_id)
+        if link is None or link.has_ended:
+            link = _Link(leader.node_id, self._network.connect(address, leader.node_id))
+            if self._tasks.start(link.run(), "calls to leaders") is None:
+                raise unavailable("the node is stopping")
+            self._links[leader.node_id] = link
+        data = request.SerializeToString(deterministic=True)
+        sent = CallRequest(method=method, topic_id=to[0], partition=to[1], request=data)
+        return parse(answer, await link.call(sent))
+
+    async def _handle(self, to: PartitionId, method: str, request: Message) -> Any:
+        if self._view.partition(*to) is None:
+            raise unavailable(f"node {self._node_id} does not know {self._name_of(to)}")
+        try:
+            return await self._handlers[method][1](self._partitions.find_leader(*to), request)
+        except Exception as failure:
+            error = to_streamlog_error(failure)
+        if error.reason in (Reason.NOT_LEADER, Reason.OFFSET_NOT_AVAILABLE):
+            raise unavailable(f"the leader of {self._name_of(to)} is changing")
+        raise error
+
+    def _name_of(self, partition: PartitionId) -> str:
+        topic = self._view.topic_by_id(partition[0])
+        return f"{topic.name if topic else partition[0]}/{partition[1]}"
+
+    async def _serve(self, stream: ServerStream) -> None:
+        tasks, answers = TaskOwner(self._on_defect), asyncio.Queue[CallResponse]()
+        running: dict[int, asyncio.Task[None] | None] = {}
+
+        async def answer(call: CallRequest) -> None:
+            response = CallResponse(id=call.id)
+            try:
+                request = parse(self._handlers[call.method][0], call.request)
+                result = await self._handle((call.topic_id, call.partition), call.method, request)
+                response.response = result.SerializeToString(deterministic=True)
+            except Exception as error:
+                response.error.CopyFrom(to_proto(to_streamlog_error(error)))
+            running.pop(call.id, None)
+            answers.put_nowait(response)
+
+        async def read() -> None:
+            while (data := await _heard(stream)) is not None:
+                call = parse(CallRequest, data)
+                if call.method:
+                    running[call.id] = tasks.start(answer(call), call.method)
+                elif not call.id:
+                    answers.put_nowait(CallResponse())
+                elif task := running.pop(call.id, None):
+                    task.cancel()
+
+        async def write() -> None:
+            while True:
+                await stream.send((await answers.get()).SerializeToString(deterministic=True))
+
+        try:
+            await run_duplex(read(), write(), drain=False)
+        finally:
+            await tasks.stop()
+
+
+class _Link:
+    """The calls to one node, until their stream breaks."""
+
+    def __init__(self, node_id: NodeId, channel: Channel) -> None:
+        self._node_id, self._channel = node_id, channel
+        self._unsent = asyncio.Queue[CallRequest]()
+        self._open: dict[int, asyncio.Future[CallResponse | None]] = {}
+        self._last_id = 0
+        self.has_ended = False
+
+    async def call(self, request: CallRequest) -> bytes:
+        if max(len(self._open), self._unsent.qsize()) >= CALLS_MAX:
+            why = f"{CALLS_MAX} calls to node {self._node_id} are open"
+            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
+        request.id = self._last_id = self._last_id + 1
+        answer = self._open[request.id] = asyncio.get_running_loop().create_future()
+        self._unsent.put_nowait(request)
+        try:
+            response: CallResponse | None = await answer
+        except asyncio.CancelledError:
+            self._unsent.put_nowait(CallRequest(id=request.id))
+            raise
+        finally:
+            del self._open[request.id]
+        if response is None:
+            raise StreamlogError(Reason.LEADERSHIP_LOST, f"node {self._node_id} does not answer")
+        if (error := response.error).reason:
+            reason, after_ms = Reason[error.reason], error.retry_after_ms
+            values = dict(sorted(error.metadata.items()))
+            raise StreamlogError(reason, error.message, values, retry_after_ms=after_ms)
+        return response.response
+
+    async def run(self) -> None:
+        try:
+            with suppress(CallFailed):
+                stream = self._channel.stream(f"/{SERVICE}/Call")
+                await run_duplex(self._read(stream), self._write(stream), drain=False)
+        finally:
+            self.has_ended = True
+            for answer in self._open.values():
+                if not answer.done():
+                    answer.set_result(None)
+            await self._channel.close()
+
+    async def _read(self, stream: ClientStream) -> None:
+        while (data := await _heard(stream)) is not None:
+            response = parse(CallResponse, data)
+            if (answer := self._open.get(response.id)) is not None and not answer.done():
+                answer.set_result(response)
+
+    async def _write(self, stream: ClientStream) -> None:
+        request = ping = CallRequest()
+        while True:
+            await stream.send(request.SerializeToString())
+            if request is ping:
+                asyncio.get_running_loop().call_later(PING_S, self._unsent.put_nowait, ping)
+            request = await self._unsent.get()
+
+
+async def _heard(stream: ClientStream | ServerStream) -> bytes | None:
+    """The next message; None at the end, or after a silence."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SILENCE_S):
+            return await stream.receive()
+    return None

@@ -1,0 +1,250 @@
+"""The topics as the coordinators on a node read and write them, wherever they are led.
+
+Decoded batches are kept for a while, so a record is read once between its arrival and its delivery, also
+for several queues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from sortedcontainers import SortedList
+
+from replication.errors import OffsetOutOfRange
+from replication.ports import Clock, Worker
+from replication.types import Offset
+from streamlog.broker.broker import Broker
+from streamlog.broker.partition import Partition
+from streamlog.cluster.cluster import Cluster
+from streamlog.model import batch as format_
+from streamlog.model.errors import Reason
+from streamlog.model.record_set import (
+    decode_payload,
+    encode_payload,
+    new_compressor,
+    new_decompressor,
+)
+from streamlog.queues.core.state import Message, PartitionId
+from streamlog.queues.leader_calls import LeaderCalls, unavailable
+from streamlog.queues.v1.leader_service_pb2 import (
+    AppendRequest,
+    AppendResponse,
+    ReadRequest,
+    ReadResponse,
+)
+from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.storage.validation import SEQUENCE_MAX, TIMESTAMP_MS_MAX
+from streamlog.v1.record_pb2 import Record
+
+CACHE_BYTES: Final = 64 << 20
+READ_BYTES: Final = 128 << 10
+DECODED_BYTES: Final = 1 << 20
+"""Of one read; a first batch may be larger."""
+BATCH_OVERHEAD_BYTES: Final = 1_500
+RECORD_OVERHEAD_BYTES: Final = 100
+_STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
+
+
+class Batch(NamedTuple):
+    """A control batch has no records."""
+
+    header: format_.BatchHeader
+    records: Sequence[Record]
+
+    def timestamp_ms(self, record: Record) -> int:
+        """Of one of its records."""
+        if self.header.append_time:
+            return self.header.max_timestamp_ms
+        told_ms = self.header.first_timestamp_ms + record.timestamp_delta_ms
+        return max(-TIMESTAMP_MS_MAX, min(told_ms, TIMESTAMP_MS_MAX))
+
+    @property
+    def size_bytes(self) -> int:
+        """In memory, roughly."""
+        overhead = BATCH_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES * len(self.records)
+        return self.header.uncompressed_bytes + overhead
+
+
+class Logs:
+    """Of one node. Calls are tried once, and raise as `LeaderCalls.call`."""
+
+    def __init__(
+        self, calls: LeaderCalls, cluster: Cluster, broker: Broker, clock: Clock, worker: Worker
+    ) -> None:
+        self._calls, self._cluster, self._broker = calls, cluster, broker
+        self._clock, self._worker = clock, worker
+        self.view = cluster.view
+        self._cache: OrderedDict[tuple[int, int, int], Batch] = OrderedDict()
+        """By topic id, partition and base offset; oldest first."""
+        self._places: SortedList[tuple[int, int, int]] = SortedList()
+        self._cached_bytes = 0
+        self._decompressor = new_decompressor()
+        calls.register("Read", ReadRequest, self._serve_read)
+        calls.register("Append", AppendRequest, self._serve_append)
+
+    def is_deleted(self, topic_id: int) -> bool:
+        """Not merely unknown here yet."""
+        state = self.view.state
+        return bool(
+            state and topic_id < state.next_topic_id and not self.view.topic_by_id(topic_id)
+        )
+
+    async def end(self, partition: PartitionId) -> int:
+        """At or above all that was acknowledged before the call."""
+        return (await self._calls.call(partition, "Read", ReadRequest(), ReadResponse)).end
+
+    def cached(self, partition: PartitionId, offset: int) -> Batch | None:
+        """The batch that has the offset."""
+        index = self._places.bisect_right((*partition, offset))
+        if not index or (place := self._places[index - 1])[:2] != partition:
+            return None
+        batch = self._cache[place]
+        return batch if offset < batch.header.end_offset else None
+
+    async def load(self, partition: PartitionId, offset: int) -> tuple[int, int]:
+        """Wait until the log has the offset; returns its start and end. If the offset is between them,
+        it is `cached` until the caller awaits again."""
+        read = await self._calls.call(partition, "Read", ReadRequest(offset=offset), ReadResponse)
+        while self._cached_bytes > CACHE_BYTES:
+            place, oldest = self._cache.popitem(last=False)
+            self._places.remove(place)
+            self._cached_bytes -= oldest.size_bytes
+        frames, room = read.frames, DECODED_BYTES
+        for position, header in format_.iterate_frames(frames):
+            if (room := room - header.uncompressed_bytes) < 0 and position:
+                break
+            if (place := (*partition, header.base_offset)) not in self._cache:
+                batch = self._cache[place] = self._decoded(header, header.payload(frames, position))
+                self._places.add(place)
+                self._cached_bytes += batch.size_bytes
+        return read.start, read.end
+
+    async def records(self, messages: Sequence[Message]) -> list[Record | None]:
+        """None for those that their topics have no more."""
+        found: list[Record | None] = []
+        held, base, records = (-1, -1), 0, _NO_RECORDS
+        starts: dict[PartitionId, int] = {}
+        for message in messages:
+            partition, offset = message[:2], message.offset
+            if partition != held or not 0 <= offset - base < len(records):
+                batch = None
+                if offset >= starts.get(partition, 0) and not self.is_deleted(message.topic_id):
+                    if not self.cached(partition, offset):
+                        starts[partition], _ = await self.load(partition, offset)
+                    batch = self.cached(partition, offset)
+                held, base = partition, batch.header.base_offset if batch else 0
+                records = batch.records if batch else _NO_RECORDS
+            found.append(records[offset - base] if records else None)
+        return found
+
+    async def next_outbox(self, before: Outbox, to: PartitionId) -> Outbox:
+        """For a new batch; commit it before `append`, and only when the last batch is stored."""
+        outbox = Outbox(topic_id=to[0], partition=to[1], epoch=before.epoch % SEQUENCE_MAX + 1)
+        is_new = outbox.epoch == 1
+        outbox.producer_id = (
+            await self._cluster.allocate_producer_id() if is_new else before.producer_id
+        )
+        return outbox
+
+    async def append(self, outbox: Outbox, records: Sequence[Record]) -> None:
+        """Store the batch unless it is stored. `timestamp_delta_ms` of the records is their time."""
+        request = AppendRequest(
+            producer_id=outbox.producer_id, epoch=outbox.epoch, records={"records": records}
+        )
+        to = outbox.topic_id, outbox.partition
+        await self._calls.call(to, "Append", request, AppendResponse)
+
+    def _decoded(self, header: format_.BatchHeader, payload: bytes) -> Batch:
+        if header.control:
+            return Batch(header, _NO_RECORDS)
+        size_bytes = header.uncompressed_bytes
+        return Batch(
+            header, decode_payload(payload, header.codec, size_bytes, self._decompressor).records
+        )
+
+    # At the leader of a partition.
+
+    async def _serve_read(self, partition: Partition, request: ReadRequest) -> ReadResponse:
+        if not request.HasField("offset"):
+            return ReadResponse(end=await partition.last_offset(), start=partition.start)
+        try:
+            await _until_readable(partition, Offset(request.offset))
+            frames = await self._frames(partition, Offset(request.offset))
+        except OffsetOutOfRange:  # Only a leader that a majority confirms may say so.
+            return await self._serve_read(partition, ReadRequest())
+        return ReadResponse(start=partition.start, end=partition.readable_end, frames=frames)
+
+    async def _frames(self, partition: Partition, offset: Offset) -> bytes:
+        budget, conversions = self._broker.fetch_budget, self._broker.conversions
+        await budget.take(READ_BYTES)
+        try:
+            stored = partition.read_nowait(offset, READ_BYTES)
+            stored = stored or await partition.read(offset, READ_BYTES)
+            version = format_.FORMAT_VERSION
+            return b"".join(await conversions.frames_in(version, stored, offset, READ_BYTES))
+        finally:
+            budget.give(READ_BYTES)
+
+    async def _serve_append(self, partition: Partition, request: AppendRequest) -> AppendResponse:
+        draft = await self._worker.run(
+            partial(_draft, partition.topic_id, partition.number, request)
+        )
+        topic = self.view.topic_by_id(partition.topic_id)
+        stamps = topic is not None and topic.config.message_timestamp_type == "append"
+        stamp_ms = self._clock.wall_ms() if stamps else None
+        append = partition.append(draft, expected_end_offset=None, append_time_ms=stamp_ms)
+        if append.ready is not None:
+            await asyncio.shield(append.ready)
+        if append.error is not None and append.error.reason not in _STORED_BEFORE:
+            raise append.error
+        return AppendResponse()
+
+
+_NO_RECORDS: Final[Sequence[Record]] = ()
+
+
+async def _until_readable(partition: Partition, offset: Offset) -> None:
+    changed = asyncio.Event()
+
+    def wake(_: Partition) -> None:
+        changed.set()
+
+    partition.watch(wake)
+    try:
+        while partition.leads:
+            if partition.has_more(offset):
+                return
+            changed.clear()
+            await changed.wait()
+    finally:
+        partition.unwatch(wake)
+    raise unavailable("the partition's leader is changing")
+
+
+def _draft(topic_id: int, partition: int, request: AppendRequest) -> format_.BatchDraft:
+    records = request.records.records
+    times_ms = [record.timestamp_delta_ms for record in records]
+    for number, record in enumerate(records):
+        record.offset_delta, record.timestamp_delta_ms = number, times_ms[number] - times_ms[0]
+    encoded = encode_payload(request.records, new_compressor())
+    flags = format_.HAS_PRODUCER | encoded.codec << format_.CODEC_SHIFT
+    draft = format_.BatchDraft(
+        topic_id=topic_id,
+        partition=partition,
+        format_and_flags=format_.FORMAT_VERSION | flags,
+        last_offset_delta=len(records) - 1,
+        record_count=len(records),
+        first_timestamp_ms=times_ms[0],
+        max_timestamp_ms=max(times_ms),
+        uncompressed_bytes=encoded.uncompressed_bytes,
+        payload=encoded.payload,
+        payload_checksum=0,
+        producer_id=request.producer_id,
+        producer_epoch=request.epoch,
+    )
+    draft.payload_checksum = format_.payload_crc32c(draft, draft.payload)
+    return draft

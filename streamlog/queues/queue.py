@@ -1,0 +1,351 @@
+"""One queue at its coordinator: answers calls, in rounds of deciding and committing.
+
+Invariant: what the dispatcher decided is told only when the change that has it is committed. After a
+change that failed, this object ends, and another begins with what is committed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import struct
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from replication.ports import Clock, Random
+from replication.transport.tasks import TaskOwner
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings import queue as limits
+from streamlog.queues.core.definition import altered, bound_topics, check_range, named_topics
+from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
+from streamlog.queues.core.state import DELAYED, LEASED, READY, QueueState
+from streamlog.queues.dead_letters import DeadLetters
+from streamlog.queues.intake import Intake
+from streamlog.queues.leader_calls import unavailable
+from streamlog.queues.logs import Logs
+from streamlog.queues.topics import ends_of, require_topics
+from streamlog.queues.v1.queues_pb2 import QueueChange
+from streamlog.v1 import queue_service_pb2 as pb
+
+RECEIVERS_MAX: Final = 10_000
+ROUND_MESSAGES: Final = 2_000
+"""After so many leases a round serves no further receiver."""
+CURSORS_MS: Final = 1_000
+"""What was only read is committed so often."""
+CATCH_UP_S: Final = 2.0
+UNREADABLE_MS: Final = 1_000
+"""Delay of messages whose records can not be read at the moment."""
+PROBLEMS_MAX: Final = 5
+_RECEIPT: Final = struct.Struct(">QQQ")
+"""Queue id, message id, lease."""
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(slots=True, eq=False)
+class _Receiver:
+    request: pb.ReceiveRequest
+    served: asyncio.Event = field(default_factory=asyncio.Event)
+    leases: Sequence[Lease] = ()
+    leased_at_ms: float = 0.0
+
+
+class Queue:
+    """Calls raise StreamlogError."""
+
+    def __init__(
+        self,
+        stored: QueueState,
+        execute: Callable[[QueueChange], Awaitable[object]],
+        logs: Logs,
+        clock: Clock,
+        random: Random,
+    ) -> None:
+        self._execute, self._logs, self._clock = execute, logs, clock
+        self._queue = Dispatcher(stored, self._now(), random.random)
+        self._tasks = TaskOwner(self._task_failed)
+        self._due, self._has_read = asyncio.Event(), asyncio.Event()
+        self._intake = Intake(self._queue, logs, self._tasks, self._now, self._on_read)
+        self._dead_letters = DeadLetters(self._queue, logs, clock, self._commit)
+        self._receivers: dict[_Receiver, None] = {}
+        self._committed, self._committed_at_ms = stored.head.revision, -inf
+        self._awaited: dict[int, asyncio.Event] = {}
+        """By revision."""
+        self._defect: BaseException | None = None
+        self._is_deleted = self._has_ended = False
+        self._told_trip_ms = -inf
+        self.name = stored.head.name
+
+    @property
+    def topics(self) -> list[str]:
+        """Whose records it delivers."""
+        return bound_topics(self._queue.definition)
+
+    async def run(self) -> None:
+        """Until it is deleted, or a change is not taken. Raises what kept one from being committed."""
+        try:
+            self.follow_topics()
+            self._tasks.start(self._dead_letters.run(), "dead letters")
+            while await self._round():
+                await self._until_due()
+        finally:
+            self._has_ended = True
+            for event in (*self._awaited.values(), *(each.served for each in self._receivers)):
+                event.set()
+            await self._tasks.stop()
+
+    def follow_topics(self) -> None:
+        """The cluster's metadata has changed."""
+        self._intake.follow_topics()
+        self._due.set()
+
+    # Calls of workers.
+
+    async def receive(self, request: pb.ReceiveRequest) -> pb.ReceiveResponse:
+        """Receivers are served in the order they came."""
+        check_range("max_messages", request.max_messages, 0, limits.RECEIVE_MESSAGES_MAX)
+        check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
+        check_range("lease_ms", request.lease_ms, 0, limits.DURATION_MS_MAX)
+        if len(self._receivers) >= RECEIVERS_MAX:
+            why = f"{RECEIVERS_MAX} receivers wait at queue {self.name}, the most that may"
+            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
+        came_ms, topics = self._clock.monotonic_ms(), self.topics
+        if not request.wait_ms and len(self._queue.open.by_phase[READY]) <= request.max_messages:
+            await self._catch_up()
+        if self._has_ended:
+            raise self._restarting()
+        receiver = _Receiver(request)
+        self._receivers[receiver] = None
+        self._due.set()
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(request.wait_ms / 1_000 or None):
+                    await receiver.served.wait()
+            if topics != self.topics or (self._has_ended and not receiver.leases):
+                raise self._restarting()  # The caller's rights are checked again.
+            return await self._delivery(receiver, came_ms)
+        except BaseException as error:
+            self._release(receiver.leases, UNREADABLE_MS if isinstance(error, Exception) else 0)
+            raise
+        finally:
+            self._receivers.pop(receiver, None)
+
+    async def _delivery(self, receiver: _Receiver, came_ms: float) -> pb.ReceiveResponse:
+        if not (leases := receiver.leases):
+            return pb.ReceiveResponse()
+        granted, queue_id = leases[0][2], self._queue.head.queue_id
+        await self._commit(granted.lease)
+        records = await self._logs.records([message for _, message, _ in leases])
+        waited_ms = int(receiver.leased_at_ms - came_ms)
+        response = pb.ReceiveResponse(lease_ms=granted.duration_ms, waited_ms=waited_ms)
+        for (id_, message, delivery), record in zip(leases, records, strict=True):
+            topic = self._logs.view.topic_by_id(message.topic_id)
+            if record is None or topic is None:
+                self._queue.counted["deleted"] += self._queue.drop([id_])
+                self._due.set()
+                continue
+            response.messages.add(
+                receipt=_RECEIPT.pack(queue_id, id_, delivery.lease),
+                topic=topic.name,
+                partition=message.partition,
+                offset=message.offset,
+                timestamp_ms=message.timestamp_ms,
+                record=record,
+                deliveries=delivery.attempts,
+                first_delivered_at_ms=delivery.first_at_ms,
+            )
+        return response
+
+    def _release(self, leases: Iterable[Lease], delay_ms: int) -> None:
+        how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
+        for id_, _, delivery in leases:
+            self._queue.settle(id_, delivery.lease, how, self._now())
+            self._due.set()
+
+    async def settle(self, request: pb.SettleRequest) -> pb.SettleResponse:
+        """A request that is refused changes nothing."""
+        count = sum(len(each.receipts) or 1 for each in request.settlements)
+        check_range("the number of receipts", count, 1, limits.SETTLE_RECEIPTS_MAX)
+        for each in request.settlements:
+            self._check_settlement(each)
+        queue, own_id, now = self._queue, self._queue.head.queue_id, self._now()
+        results = [
+            queue.settle(id_, lease, each, now) if queue_id == own_id else pb.SETTLE_RESULT_GONE
+            for each in request.settlements
+            for queue_id, id_, lease in map(_RECEIPT.unpack, each.receipts)
+        ]
+        await self._commit()
+        return pb.SettleResponse(results=results)
+
+    def _check_settlement(self, each: pb.Settlement) -> None:
+        check_range("disposition", each.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND)
+        check_range("duration_ms", each.duration_ms, 0, limits.DURATION_MS_MAX)
+        if any(len(receipt) != _RECEIPT.size for receipt in each.receipts):
+            raise StreamlogError(Reason.INVALID_REQUEST, "a receipt is not one that Receive gave")
+        if each.disposition == pb.DISPOSITION_REJECT and not self._queue.config.dead_letter_topic:
+            why = f"queue {self.name} has no dead.letter.topic: set one, or ack or nack the message"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+    # Calls of operators.
+
+    async def alter(self, request: pb.AlterQueueRequest) -> pb.AlterQueueResponse:
+        """See the proto file."""
+        before = self._queue.definition
+        after = altered(before, request)
+        await require_topics(self._logs.view, named_topics(request.definition))
+        added = [name for name in bound_topics(after) if name not in self.topics]
+        ends = await ends_of(self._logs, added if request.from_end else ())
+        if self._queue.definition is not before:
+            raise unavailable(f"queue {self.name} was altered meanwhile")
+        self._queue.redefine(after)
+        for partition, end in ends.items():
+            self._queue.move(partition, (end,) * limits.PRIORITIES)
+        self.follow_topics()
+        await self._commit()
+        return pb.AlterQueueResponse(definition=after)
+
+    async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
+        """See the proto file."""
+        queue, ends = self._queue, await ends_of(self._logs, self.topics)
+        for partition, cursor in list(queue.cursors.items()):
+            queue.move(partition, tuple(max(each, ends.get(partition, 0)) for each in cursor))
+        queue.drop(queue.open.messages)
+        await self._commit()
+        return pb.PurgeQueueResponse()
+
+    async def delete(self, _: pb.DeleteQueueRequest) -> pb.DeleteQueueResponse:
+        """See the proto file."""
+        self._is_deleted = True
+        await self._commit()
+        return pb.DeleteQueueResponse()
+
+    async def describe(self, _: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
+        """See the proto file."""
+        await self._catch_up()
+        self._queue.tick(self._now())
+        await self._commit()
+        return pb.DescribeQueueResponse(queue=self.description())
+
+    def description(self) -> pb.QueueDescription:
+        """As it is in memory."""
+        queue, now = self._queue, self._now()
+        oldest = next(iter(queue.open.messages.values()), None)
+        missing = [name for name in self.topics if self._logs.view.topic(name) is None]
+        problems = [
+            *filter(None, [self._dead_letters.problem]),
+            *(f"topic {name} does not exist" for name in missing),
+            *self._intake.problems.values(),
+        ]
+        status = pb.QueueStatus(
+            ready=len(queue.open.by_phase[READY]),
+            leased=len(queue.open.by_phase[LEASED]),
+            delayed=len(queue.open.by_phase[DELAYED]),
+            dead=self._dead_letters.waiting,
+            unread=self._intake.unread(),
+            oldest_age_ms=max(0, now.wall_ms - oldest.timestamp_ms) if oldest else 0,
+            waiting_receivers=len(self._receivers),
+            paused=queue.throttle.why_paused(now.monotonic_ms),
+            problems=problems[:PROBLEMS_MAX],
+            totals=queue.head.totals,
+        )
+        return pb.QueueDescription(
+            name=self.name,
+            definition=queue.definition,
+            status=status,
+            created_at_ms=queue.head.created_at_ms,
+        )
+
+    async def _catch_up(self) -> None:
+        """Read what the topics have now, as far as there is room and they answer soon."""
+        with suppress(TimeoutError, StreamlogError):
+            async with asyncio.timeout(CATCH_UP_S):
+                ends = await ends_of(self._logs, self.topics)
+                self._intake.ends.update(ends)
+                while not self._intake.has_reached(ends):
+                    self._has_read.clear()
+                    await self._has_read.wait()
+
+    # Rounds.
+
+    async def _round(self) -> bool:
+        """Returns whether to go on."""
+        if self._defect is not None:
+            raise self._defect
+        queue, now = self._queue, self._now()
+        self._due.clear()
+        queue.tick(now)
+        self._serve_receivers(now)
+        self._intake.look_for_room()
+        self._dead_letters.look_for_work()
+        if queue.throttle.tripped_until_ms > self._told_trip_ms:
+            self._told_trip_ms = queue.throttle.tripped_until_ms
+            why = queue.throttle.why_paused(now.monotonic_ms)
+            _LOG.warning("queue_paused", extra={"queue": self.name, "reason": why})
+        if not (queue.open.has_changes or self._awaited or now.monotonic_ms >= self._cursors_ms()):
+            return True
+        change = queue.next_change()
+        change.deleted = self._is_deleted
+        if not await self._execute(change):
+            return False
+        self._committed, self._committed_at_ms = change.head.revision, now.monotonic_ms
+        if (awaited := self._awaited.pop(self._committed, None)) is not None:
+            awaited.set()
+        return not change.deleted
+
+    def _serve_receivers(self, now: Now) -> None:
+        queue, room = self._queue, ROUND_MESSAGES
+        for receiver in list(self._receivers):
+            asked = receiver.request
+            if room <= 0:
+                self._due.set()
+                return
+            if queue.open.has_offers and queue.throttle.next_ms <= now.monotonic_ms:
+                lease_ms = asked.lease_ms if asked.HasField("lease_ms") else queue.config.lease_ms
+                receiver.leased_at_ms, count = now.monotonic_ms, asked.max_messages or 1
+                several = asked.several_per_key
+                receiver.leases = queue.lease(count, lease_ms, now, several_per_key=several)
+                room -= len(receiver.leases)
+            elif asked.wait_ms:
+                continue
+            del self._receivers[receiver]
+            receiver.served.set()
+
+    async def _until_due(self) -> None:
+        queue = self._queue
+        throttled_ms = queue.throttle.next_ms if self._receivers and queue.open.has_offers else inf
+        due_ms = min(queue.open.next_timer_ms(), throttled_ms, self._cursors_ms())
+        left_s = None if due_ms == inf else max(1, due_ms - self._clock.monotonic_ms()) / 1_000
+        with suppress(TimeoutError):
+            async with asyncio.timeout(left_s):
+                await self._due.wait()
+
+    def _cursors_ms(self) -> float:
+        return self._committed_at_ms + CURSORS_MS if self._queue.has_read else inf
+
+    async def _commit(self, revision: int = 0) -> None:
+        """Wait for a revision; by default for the one with all that is decided now."""
+        if not revision:
+            revision = self._queue.head.revision + 1
+            self._due.set()
+        if self._committed < revision and not self._has_ended:
+            await self._awaited.setdefault(revision, asyncio.Event()).wait()
+        if self._committed < revision:
+            why = f"the coordinator of queue {self.name} could not commit"
+            raise StreamlogError(Reason.LEADERSHIP_LOST, why)
+
+    def _restarting(self) -> StreamlogError:
+        return unavailable(f"queue {self.name} is changing")
+
+    def _on_read(self) -> None:
+        self._due.set()
+        self._has_read.set()
+
+    def _task_failed(self, error: BaseException) -> None:
+        self._defect = error
+        self._due.set()
+
+    def _now(self) -> Now:
+        return Now(self._clock.monotonic_ms(), self._clock.wall_ms())

@@ -1,0 +1,38 @@
+"""What is asked of whole topics when a queue is made, altered or counted."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from streamlog.broker.each import WIDTH_MAX
+from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.core.state import PartitionId
+from streamlog.queues.logs import Logs
+
+NEW_TOPIC_S: Final = 0.5
+"""For the news of a topic that was just made at another node."""
+
+
+async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
+    """Raises UNKNOWN_TOPIC."""
+    for name in names:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(NEW_TOPIC_S):
+                while view.topic(name) is None:
+                    await view.changed()
+        if view.topic(name) is None:
+            raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name!r}")
+
+
+async def ends_of(logs: Logs, names: Iterable[str]) -> dict[PartitionId, int]:
+    """Of those that exist. Raises StreamlogError."""
+    topics = filter(None, map(logs.view.topic, names))
+    partitions = [(each.topic_id, n) for each in topics for n in range(len(each.partitions))]
+    ends: list[int] = []
+    for first in range(0, len(partitions), WIDTH_MAX):
+        ends += await asyncio.gather(*map(logs.end, partitions[first : first + WIDTH_MAX]))
+    return dict(zip(partitions, ends, strict=True))

@@ -1,0 +1,78 @@
+from streamlog.v1 import error_pb2 as _error_pb2
+from streamlog.v1 import record_pb2 as _record_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class CallRequest(_message.Message):
+    __slots__ = ("id", "method", "topic_id", "partition", "request")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    METHOD_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    method: str
+    topic_id: int
+    partition: int
+    request: bytes
+    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., request: _Optional[bytes] = ...) -> None: ...
+
+class CallResponse(_message.Message):
+    __slots__ = ("id", "response", "error")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    response: bytes
+    error: _error_pb2.Error
+    def __init__(self, id: _Optional[int] = ..., response: _Optional[bytes] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class Forwarded(_message.Message):
+    __slots__ = ("request", "topics")
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    request: bytes
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ForwardedAnswer(_message.Message):
+    __slots__ = ("response", "topics")
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    response: bytes
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, response: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ReadRequest(_message.Message):
+    __slots__ = ("offset",)
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    def __init__(self, offset: _Optional[int] = ...) -> None: ...
+
+class ReadResponse(_message.Message):
+    __slots__ = ("start", "end", "frames")
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    FRAMES_FIELD_NUMBER: _ClassVar[int]
+    start: int
+    end: int
+    frames: bytes
+    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ...) -> None: ...
+
+class AppendRequest(_message.Message):
+    __slots__ = ("producer_id", "epoch", "records")
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    epoch: int
+    records: _record_pb2.RecordSet
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Union[_record_pb2.RecordSet, _Mapping]] = ...) -> None: ...
+
+class AppendResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

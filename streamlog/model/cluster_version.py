@@ -24,3 +24,9 @@ KAFKA: Final = 4
 QUEUES: Final = 5
 NEWEST: Final = 5
 """That this software knows. What is new asks `MetadataState.cluster_version`."""
+
+
+def version_needed(what: str, needed: int, has: int) -> str:
+    """The text of a refusal; `what` in the plural."""
+    how = "upgrade all nodes, then `streamlog cluster raise-version`"
+    return f"{what} need cluster version {needed}, and the cluster has {has}: {how}"

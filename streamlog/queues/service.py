@@ -19,7 +19,7 @@ from streamlog.broker.partition import Partition
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.internal_topic import partition_of
-from streamlog.model import cluster_version
+from streamlog.model.cluster_version import QUEUES, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
 from streamlog.queues.core.definition import check_queue_name
@@ -108,11 +108,9 @@ class QueueService:
         if (state := self._view.state) is None:
             why = "the node has not joined its cluster yet"
             raise StreamlogError(Reason.METADATA_UNAVAILABLE, why, retry_after_ms=200)
-        if state.cluster_version < cluster_version.QUEUES:
+        if state.cluster_version < QUEUES:
             raise StreamlogError(
-                Reason.UNSUPPORTED_VERSION,
-                f"queues need cluster version {cluster_version.QUEUES}, and the cluster has"
-                f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`",
+                Reason.UNSUPPORTED_VERSION, version_needed("queues", QUEUES, state.cluster_version)
             )
         return await self._coordinators.topic.ensured()
 

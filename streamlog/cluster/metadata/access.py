@@ -27,7 +27,7 @@ from streamlog.model.access.entries import (
     without_secrets,
 )
 from streamlog.model.access.policy import Policy
-from streamlog.model.cluster_version import ACCESS
+from streamlog.model.cluster_version import ACCESS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 
 ENTRIES_MAX: Final = 20_000
@@ -41,8 +41,7 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     if state.cluster_version < ACCESS:
         raise StreamlogError(
             Reason.UNSUPPORTED_VERSION,
-            f"users and ACLs need cluster version {ACCESS}, and the cluster has"
-            f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`",
+            version_needed("users and ACLs", ACCESS, state.cluster_version),
         )
     if was_done(state, command.request_id):
         return Decision((), AccessChanged(command.put, command.remove))

@@ -44,7 +44,7 @@ from streamlog.kafka.messages.leave_group import (
     MemberResponse,
 )
 from streamlog.kafka.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 
@@ -82,8 +82,7 @@ class ClassicMembers:
         if state is not None and state.cluster_version < KAFKA:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                f"classic groups need cluster version {KAFKA}, and the cluster has"
-                f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`",
+                version_needed("classic groups", KAFKA, state.cluster_version),
             )
         return await self._call(request.body.group_id, partial(self._join, request))
 

@@ -46,7 +46,7 @@ from streamlog.kafka.messages.consumer_group_heartbeat import (
     TopicPartitions,
 )
 from streamlog.kafka.topic_ids import topic_id_of, uuid_of
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 
 JOIN, LEAVE, AWAY = 0, -1, -2
@@ -87,8 +87,9 @@ class ConsumerHeartbeats:
         if state is not None and state.cluster_version < KAFKA:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"group.protocol=consumer needs cluster version {KAFKA}, and the cluster has"
-                f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`",
+                version_needed(
+                    "members with group.protocol=consumer", KAFKA, state.cluster_version
+                ),
             )
         _check(body)
         if request.version == 0 and body.member_epoch == JOIN and not body.member_id:

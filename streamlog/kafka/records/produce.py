@@ -29,7 +29,7 @@ from streamlog.kafka.messages.produce import (
 from streamlog.kafka.records.batches import draft_of, validated
 from streamlog.kafka.records.leaders import find_topic
 from streamlog.model.batch import BatchDraft
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TopicConfig
@@ -86,8 +86,7 @@ class Producers:
             return ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}, it must be 0, 1 or -1 (all)"
         if state is not None and state.cluster_version < KAFKA:
             return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT, (
-                f"Kafka's batches need cluster version {KAFKA}, and the cluster has"
-                f" {state.cluster_version}: upgrade all nodes, then `streamlog cluster raise-version`"
+                version_needed("Kafka's batches", KAFKA, state.cluster_version)
             )
         return None
 

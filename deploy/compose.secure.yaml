@@ -6,7 +6,7 @@
 name: streamlog-secure
 
 x-node: &node
-  environment:
+  environment: &environment
     STREAMLOG_INSECURE: "false"
     STREAMLOG_CERTS_DIR: /etc/streamlog/secrets
     STREAMLOG_ADMIN_PASSWORD_FILE: /etc/streamlog/secrets/admin.password
@@ -49,18 +49,27 @@ services:
 
   node-1:
     <<: *node
+    environment:
+      <<: *environment
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-1:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19091
     volumes:
       - node-1-secrets:/etc/streamlog/secrets:ro
       - node-1-audit:/var/log/streamlog
 
   node-2:
     <<: *node
+    environment:
+      <<: *environment
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-2:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19092
     volumes:
       - node-2-secrets:/etc/streamlog/secrets:ro
       - node-2-audit:/var/log/streamlog
 
   node-3:
     <<: *node
+    environment:
+      <<: *environment
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-3:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19093
     volumes:
       - node-3-secrets:/etc/streamlog/secrets:ro
       - node-3-audit:/var/log/streamlog

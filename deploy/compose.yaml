@@ -3,7 +3,8 @@
 #   docker compose -f deploy/compose.yaml up --build --wait
 #   docker compose -f deploy/compose.yaml run --rm client topic create rides --partitions 3
 #   docker compose -f deploy/compose.yaml down         (keeps the volumes; add --volumes to delete)
-# Clients reach the nodes by their names, within the network of the composition.
+# Clients reach the nodes by their names, within the network of the composition. Kafka's clients
+# have node-1:9094 there, and 127.0.0.1:19091 on this machine.
 name: streamlog
 
 x-node: &node
@@ -50,8 +51,10 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "1"
       STREAMLOG_ADVERTISED: node-1:9092
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-1:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19091
     ports:
       - 127.0.0.1:9464:9464
+      - 127.0.0.1:19091:9095
     volumes:
       - node-1:/var/lib/streamlog
 
@@ -62,8 +65,10 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "2"
       STREAMLOG_ADVERTISED: node-2:9092
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-2:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19092
     ports:
       - 127.0.0.1:9465:9464
+      - 127.0.0.1:19092:9095
     volumes:
       - node-2:/var/lib/streamlog
 
@@ -74,8 +79,10 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "3"
       STREAMLOG_ADVERTISED: node-3:9092
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-3:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19093
     ports:
       - 127.0.0.1:9466:9464
+      - 127.0.0.1:19093:9095
     volumes:
       - node-3:/var/lib/streamlog
 

@@ -61,11 +61,12 @@ def test_a_node_is_closed_and_has_its_own_secrets_only(environments, node):
 
 
 def test_health_check_and_client_reach_a_node(environments, tmp_path):
-    bind, operations = free_addresses(2)
+    bind, operations, kafka = free_addresses(3)
     environment = environments["node-1"] | {
         "STREAMLOG_BIND": bind,
         "STREAMLOG_ADVERTISED": bind,
         "STREAMLOG_CONTROLLERS": f"1@{bind}",
+        "STREAMLOG_LISTENERS": f"kafka=kafka-tls@{kafka}",
         "STREAMLOG_OPERATIONS_BIND": operations,
         "STREAMLOG_DISK_RESERVE_BYTES": "64MiB",
     }

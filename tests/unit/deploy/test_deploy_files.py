@@ -21,6 +21,7 @@ from streamlog.cli.failure import EXIT_USAGE
 from streamlog.cli.node.resolved_settings import problems, read_file, resolve, unknown_variables
 from streamlog.cli.node.settings import flag_of
 from streamlog.host.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
+from streamlog.model.settings.address import host_of, port_of
 from streamlog.model.settings.node import NODE_SETTINGS
 from tests.fakes.containerfile import Stage, read_stages
 
@@ -163,12 +164,12 @@ def test_the_image_runs_a_node_and_no_root(image: Stage) -> None:
 
 
 def test_the_image_names_ports_and_variables_that_exist(image: Stage) -> None:
-    """Exposed are the ports of the shared file; what it sets, and what its comments and the
-    README tell of, are variables that are read."""
+    """Exposed are the ports of the shared file, and Kafka's; what it sets, and what its comments
+    and the README tell of, are variables that are read."""
     config = resolve({}, {}, NODE_TOML).config
     bound = {config.bind, config.operations_bind}
     ports = {address.rpartition(":")[2] for address in bound} | {str(config.peer_port)}
-    assert set(image.one("EXPOSE").words()) == ports
+    assert set(image.one("EXPOSE").words()) == ports | {"9094"}
     assert unknown_variables(image.environment()) == []
     for page in (DEPLOY / "image" / "Containerfile", DEPLOY / "README.md"):
         named = set(re.findall(r"STREAMLOG_[A-Z_]+[A-Z]", page.read_text()))
@@ -313,7 +314,9 @@ def test_the_composition_is_a_cluster(compose: Any, image: Stage) -> None:
         assert config.advertised == f"{service['hostname']}:9092" == f"{name}:9092"
         (volume,) = service["volumes"]
         assert volume == f"{name}:{image.one('VOLUME').text}"
-        (port,) = service["ports"]
+        (port, kafka_port), (inside, outside) = service["ports"], config.listeners
+        assert inside.advertised == inside.bind.replace(host_of(inside.bind), name)
+        assert kafka_port == f"{outside.advertised}:{port_of(outside.bind)}"
         assert port.startswith("127.0.0.1:")
         assert port.endswith(":" + config.operations_bind.rpartition(":")[2])
         assert seconds(service["stop_grace_period"]) * 1_000 > 2 * config.shutdown_handover_ms

@@ -22,7 +22,7 @@ from benchmarks.peers.nats import VERSION, Nats
 from benchmarks.platform import Platform, conditions
 from benchmarks.processes import run_and_exit
 from benchmarks.report import table
-from benchmarks.suite import SUITE, WORKLOAD_WITHIN_S, Workload
+from benchmarks.suite import KAFKA_CLIENTS, SUITE, WORKLOAD_WITHIN_S, Workload
 from benchmarks.summary import failure, listed
 from benchmarks.system import System
 from benchmarks.workloads import FULL, QUICK, Amounts, warm_up
@@ -94,6 +94,7 @@ def _arguments() -> argparse.Namespace:
     names = ", ".join(SUITE)
     parser.add_argument("workloads", nargs="*", help=f"all, unless some are named: {names}")
     parser.add_argument("--quick", action="store_true", help="less work: about five minutes")
+    parser.add_argument("--kafka", action="store_true", help="the workloads of Kafka's clients")
     systems = parser.add_mutually_exclusive_group()
     systems.add_argument(
         "--secure", action="store_true", help="a closed cluster beside an open one"
@@ -102,6 +103,8 @@ def _arguments() -> argparse.Namespace:
         "--only", action="append", choices=SYSTEMS, help="this system alone; may be repeated"
     )
     arguments = parser.parse_intermixed_args()
+    if arguments.kafka:
+        arguments.workloads += KAFKA_CLIENTS
     suite = secure.SUITE if arguments.secure else SUITE
     for name in arguments.workloads:
         if name not in suite:

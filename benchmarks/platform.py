@@ -19,7 +19,7 @@ POLL_S_A_PARTITION = 25e-6
 
 
 class Platform(System):
-    """Nodes with their default settings."""
+    """Nodes with their default settings, and a listener for Kafka's clients."""
 
     name = "ours"
     clients = "platform"
@@ -28,8 +28,9 @@ class Platform(System):
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
         forget_client_variables()
-        self._cluster = LocalCluster(directory, nodes, secure=self.secure)
+        self._cluster = LocalCluster(directory, nodes, secure=self.secure, kafka=True)
         self.bootstrap = self._cluster.bootstrap
+        self.kafka_bootstrap = self._cluster.kafka_bootstrap
         self.variables = self._cluster.client_environment
 
     def admin(self) -> Admin:

@@ -6,7 +6,8 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import Coroutine, Iterable, Sequence
+import time
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any, NoReturn
@@ -56,6 +57,16 @@ def cpu_seconds(pids: Iterable[int]) -> float:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         ticks += int(fields[11]) + int(fields[12])
     return ticks / TICKS_PER_S
+
+
+def stopwatch(pids: Sequence[int]) -> Callable[[int], dict[str, float]]:
+    """Gives, for the records done from now on, their rate and their CPU here and in the nodes."""
+    nodes_cpu, cpu, begin = cpu_seconds(pids), time.process_time(), time.perf_counter()
+    return lambda records: {
+        "records_per_s": records / (time.perf_counter() - begin),
+        "client_cpu_us": (time.process_time() - cpu) / records * 1e6,
+        "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / records * 1e6,
+    }
 
 
 def resident_mb(pid: int) -> float:

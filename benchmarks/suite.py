@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from benchmarks import workloads
+from benchmarks import kafka_clients, workloads
 from benchmarks.clients.process import Figures
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.peers.kafka import Kafka
@@ -30,6 +30,13 @@ class Workload:
         self.systems = {OURS} | {line.beside for line in lines if line.beside}
 
 
+def _cpu(prefix: str = "") -> list[Line]:
+    return [
+        Line("  CPU a record, clients [us]", f"{prefix}client_cpu_us", KAFKA),
+        Line("  CPU a record, nodes [us]", f"{prefix}nodes_cpu_us", KAFKA),
+    ]
+
+
 def _crowd(clients: int, goal: float) -> Workload:
     title = f"{clients} single clients"
     return Workload(
@@ -37,8 +44,7 @@ def _crowd(clients: int, goal: float) -> Workload:
         Line(f"{title} [records/s]", "records_per_s", KAFKA, at_least=goal),
         Line(f"{title} [records/s]", "records_per_s", NATS),
         Line("  p99 [ms]", "p99_ms", KAFKA),
-        Line("  CPU a record, clients [us]", "client_cpu_us", KAFKA),
-        Line("  CPU a record, nodes [us]", "nodes_cpu_us", KAFKA),
+        *_cpu(),
     )
 
 
@@ -59,6 +65,38 @@ def _group(members: int, variant: Variant, *, in_quick_run: bool = False) -> Wor
         in_quick_run=in_quick_run,
     )
 
+
+def _kafka_client(client: str) -> dict[str, Workload]:
+    def line(title: str, key: str, **goal: Any) -> Line:
+        return Line(f"{client}: {title} (ours fsynced, Kafka not)", key, KAFKA, **goal)
+
+    workload = partial(Workload, in_quick_run=False)
+    return {
+        f"{client}-crowd": workload(
+            partial(kafka_clients.crowd, client=client, clients=256),
+            line("256 single producers [records/s]", "records_per_s", at_least=3),
+            *_cpu(),
+        ),
+        f"{client}-single": workload(
+            partial(kafka_clients.crowd, client=client, clients=1),
+            line("one at a time, p50 [ms]", "p50_ms", at_most=1),
+            Line("  p99 [ms]", "p99_ms", KAFKA),
+            *_cpu(),
+        ),
+    } | {
+        f"{client}-{name}": workload(
+            partial(kafka_clients.bulk, client=client, compression=compression),
+            line(f"produce, {name} [records/s]", "records_per_s", at_least=2),
+            *_cpu(),
+            line(f"consume, {name} [records/s]", "read_records_per_s", at_least=1.5),
+            *_cpu("read_"),
+        )
+        for name, compression in (("zstd", "zstd"), ("uncompressed", "none"))
+    }
+
+
+KAFKA_CLIENTS = _kafka_client(kafka_clients.JAVA) | _kafka_client(kafka_clients.CONFLUENT)
+"""Java first: its warm-ups are those of Kafka's brokers, too."""
 
 SUITE = {
     "events": Workload(
@@ -94,6 +132,7 @@ SUITE = {
         Line("memory of a node [MB]", "mb", KAFKA),
         Line("memory of a node [MB]", "mb", NATS),
     ),
+    **KAFKA_CLIENTS,
     "arrow": Workload(
         workloads.arrow,
         Line("to_arrow, one thread on one core [records/s]", "table_1", at_least=4e6),

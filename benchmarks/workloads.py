@@ -38,6 +38,7 @@ class Amounts:
     group_arrivals: int
     group_deaths: bool
     secure_rounds: int
+    java_warm_up_s: float
 
 
 QUICK = Amounts(
@@ -51,6 +52,7 @@ QUICK = Amounts(
     group_arrivals=1,
     group_deaths=False,
     secure_rounds=4,
+    java_warm_up_s=6.0,
 )
 FULL = Amounts(
     events=10_000_000,
@@ -63,6 +65,7 @@ FULL = Amounts(
     group_arrivals=3,
     group_deaths=True,
     secure_rounds=6,
+    java_warm_up_s=20.0,
 )
 
 
@@ -81,7 +84,9 @@ async def events(system: System, amounts: Amounts) -> Figures:
         read = await system.read_back(topic, sent["records"])
         figures = {"produce": sent["records_per_s"], "consume": read["records_per_s"]}
         if isinstance(system, Kafka):
-            read = await system.client("consume", topic, records=amounts.events, tuned=True)
+            # By default it stops fetching for a second whenever its queue is full.
+            tuned = {"fetch.queue.backoff.ms": 10}
+            read = await system.client("consume", topic, records=amounts.events, settings=tuned)
             figures["consume_tuned"] = counted(read, sent["records"])["records_per_s"]
             read = await system.consume_with_java(topic, amounts.events)
             figures["consume_java"] = counted(read, sent["records"])["records_per_s"]

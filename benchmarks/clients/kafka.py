@@ -3,34 +3,62 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle, islice
+from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from benchmarks.clients.one_at_a_time import shares
 from benchmarks.clients.process import Figures, main
 from benchmarks.events import json_events
-from benchmarks.processes import cpu_seconds
+from benchmarks.processes import stopwatch
 from benchmarks.summary import percentiles_ms
 
 SILENCE_S = 20.0
+UNBATCHED = {"acks": "all", "linger.ms": 0}
+
+Settings = Mapping[str, Any]
 
 
-def consume(bootstrap: str, topic: str, records: int, *, tuned: bool = False) -> Figures:
+def produce(
+    bootstrap: str, topic: str, records: int, pids: Sequence[int], settings: Settings
+) -> Figures:
+    """In bulk. A tenth more goes before, to connect and get a producer id."""
+    failures: list[KafkaError] = []
+    reports = {"delivery.report.only.error": True, "on_delivery": lambda e, _: failures.append(e)}
+    producer = Producer({"bootstrap.servers": bootstrap, **reports, **settings})
+    values = json_events()
+    for count in records // 10, records:
+        stop = stopwatch(pids)
+        for value in islice(cycle(values), count):
+            while True:
+                try:
+                    producer.produce(topic, value)
+                    break
+                except BufferError:
+                    producer.poll(0.002)
+        while producer.flush(0.002):  # Without reports nothing wakes it at the end.
+            pass
+    if failures:
+        raise KafkaException(failures[0])
+    return {"records": records // 10 + records, **stop(records)}
+
+
+def consume(
+    bootstrap: str,
+    topic: str,
+    records: int,
+    pids: Sequence[int] = (),
+    settings: Settings | None = None,
+) -> Figures:
     """Read `records` from the start of all partitions."""
-    consumer = Consumer(
-        {
-            "bootstrap.servers": bootstrap,
-            "group.id": "bench",
-            "enable.auto.commit": False,
-            # By default it stops fetching for a second whenever its queue is full.
-            "fetch.queue.backoff.ms": 10 if tuned else 1_000,
-        }
-    )
+    group = {"group.id": "bench", "enable.auto.commit": False}
+    consumer = Consumer({"bootstrap.servers": bootstrap, **group, **(settings or {})})
     partitions = consumer.list_topics(topic, timeout=10).topics[topic].partitions
     got = size = 0
-    begin = time.perf_counter()
+    stop = stopwatch(pids)
     consumer.assign([TopicPartition(topic, number, 0) for number in sorted(partitions)])
     while got < records:
         messages = consumer.consume(min(10_000, records - got), timeout=SILENCE_S)
@@ -41,9 +69,7 @@ def consume(bootstrap: str, topic: str, records: int, *, tuned: bool = False) ->
                 raise KafkaException(message.error())
             size += len(message.value() or b"")
         got += len(messages)
-    seconds = time.perf_counter() - begin
-    consumer.close()
-    return {"records": got, "bytes": size, "records_per_s": got / seconds}
+    return {"records": got, "bytes": size, **stop(max(got, 1))}
 
 
 def single(bootstrap: str, topic: str, records: int) -> Figures:
@@ -52,15 +78,17 @@ def single(bootstrap: str, topic: str, records: int) -> Figures:
 
 
 def crowd(
-    bootstrap: str, topic: str, records: int, clients: int, pids: Sequence[int] = ()
+    bootstrap: str,
+    topic: str,
+    records: int,
+    clients: int,
+    pids: Sequence[int] = (),
+    settings: Settings = UNBATCHED,
 ) -> Figures:
     """As `one_at_a_time`, with a producer and a thread for each client."""
     values = json_events()
     warm_up, each = shares(records, clients)
-    producers = [
-        Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
-        for _ in range(clients)
-    ]
+    producers = [Producer({"bootstrap.servers": bootstrap, **settings}) for _ in range(clients)]
     latencies: list[float] = []
 
     def client(number: int, count: int) -> None:
@@ -79,16 +107,14 @@ def crowd(
     with ThreadPoolExecutor(clients) as threads:
         list(threads.map(client, range(clients), [warm_up] * clients))
         latencies.clear()
-        nodes_cpu, cpu, begin = cpu_seconds(pids), time.process_time(), time.perf_counter()
+        stop = stopwatch(pids)
         list(threads.map(client, range(clients), [each] * clients))
         return {
             "records": (warm_up + each) * clients,
-            "records_per_s": len(latencies) / (time.perf_counter() - begin),
-            "client_cpu_us": (time.process_time() - cpu) / len(latencies) * 1e6,
-            "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / len(latencies) * 1e6,
+            **stop(len(latencies)),
             **percentiles_ms(latencies),
         }
 
 
 if __name__ == "__main__":
-    main(consume, single, crowd)
+    main(produce, consume, single, crowd)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from benchmarks.clients.process import Figures
 from benchmarks.events import json_events
-from benchmarks.processes import cpu_seconds
+from benchmarks.processes import stopwatch
 from benchmarks.summary import percentiles_ms
 
 Send = Callable[[bytes], Awaitable[object]]
@@ -34,12 +34,10 @@ async def one_at_a_time(clients: Sequence[Send], records: int, pids: Sequence[in
 
     await asyncio.gather(*(client(number, warm_up) for number in range(len(clients))))
     latencies.clear()
-    nodes_cpu, cpu, begin = cpu_seconds(pids), time.process_time(), time.perf_counter()
+    stop = stopwatch(pids)
     await asyncio.gather(*(client(number, each) for number in range(len(clients))))
     return {
         "records": (warm_up + each) * len(clients),
-        "records_per_s": len(latencies) / (time.perf_counter() - begin),
-        "client_cpu_us": (time.process_time() - cpu) / len(latencies) * 1e6,
-        "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / len(latencies) * 1e6,
+        **stop(len(latencies)),
         **percentiles_ms(latencies),
     }

@@ -195,6 +195,8 @@ def _place(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
 
 async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:
     """Always a new id: without transactions, producers raise their epochs themselves."""
+    if request.body.transactional_id == "":
+        return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
     if request.body.transactional_id is not None:
         code, _ = no_transactions(request.software)
         return InitProducerIdResponse(error_code=code, producer_epoch=-1)

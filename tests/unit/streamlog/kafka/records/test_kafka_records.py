@@ -165,6 +165,7 @@ def test_refusals(world):
     assert world.look_up(-4) == ErrorCode.UNSUPPORTED_VERSION
     assert "not supported" in world.produce(batch(), transactional_id="x").error_message
     assert world.client.ask(InitProducerIdRequest("x")).error_code
+    assert world.client.ask(InitProducerIdRequest("")).error_code == ErrorCode.INVALID_REQUEST
     view = world.parts(1).cluster.view
     view.update(replace(view.state, cluster_version=KAFKA - 1), view.metadata_offset)
     assert "raise-version" in world.produce(batch()).error_message

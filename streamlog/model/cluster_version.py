@@ -9,7 +9,7 @@ as soon as all nodes know it. Until then every node can go back to the release b
 | 1 | the first | what that one had |
 | 2 | the next | addresses of further listeners, in the registrations of nodes |
 | 3 | the next | users, API keys, roles, ACLs and quotas |
-| 4 | the next | batches in Kafka's format, groups of Kafka's clients |
+| 4 | the next | batches in Kafka's format, groups of Kafka's clients, reading from followers |
 | 5 | the next | queues |
 
 A new cluster begins with the newest version that its first node knows.

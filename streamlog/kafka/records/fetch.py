@@ -79,6 +79,7 @@ class _Poll:
     def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
         self._parts, self._call, body = parts, request.call, request.body
         self._rack, self._redirects = body.rack_id, request.redirects
+        self._reads_committed = bool(body.isolation_level)
         self._by_id = request.version >= TOPIC_IDS_SINCE
         self._topics = [
             (topic, [_Cursor(topic, wanted) for wanted in topic.partitions])
@@ -247,6 +248,7 @@ class _Poll:
         try:
             if cursor.partition is not None:
                 self._call.permit.require(cursor.name)
+                answer.aborted_transactions = () if self._reads_committed else None
             if cursor.error is not None and not cursor.chunks:  # Else the next request meets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
                     raise self._parts.broker.partitions.not_leading(cursor.follower.partition)
@@ -277,8 +279,8 @@ class _Poll:
         return answer
 
     def _way_back(self, cursor: _Cursor) -> int:
-        """The leader, in every second refusal. franz-go leaves a follower only for a node that is named;
-        librdkafka refreshes its metadata only when none is."""
+        """The leader, in every second refusal. franz-go before 1.22.4 leaves a follower only for a node
+        that is named; librdkafka refreshes its metadata only when none is."""
         view = self._parts.cluster.view
         topic = view.topic(cursor.name)
         placed = view.partition(topic.topic_id, cursor.wanted.partition) if topic else None

@@ -159,9 +159,6 @@ def test_a_follower_that_is_behind_tells_the_leaders_end_and_nothing_is_out_of_r
         told = world.fetch(2, offset)
         assert (told.error_code, told.high_watermark, told.records) == (0, end, b"")
     assert world.fetch(1).preferred_read_replica == -1
-    native = world.open("Fetch", world.token, node=2)
-    wanted = [{"topic_id": world.topic_id}]
-    assert native.ask(partitions=wanted, credit_bytes=1, rack="r2").high_watermark == end
     begun_s = world.scheduler.now
     refusals = [world.fetch(2, stands_at, max_wait_ms=60_000) for _ in range(2)]
     assert world.scheduler.now - begun_s < 3
@@ -169,6 +166,22 @@ def test_a_follower_that_is_behind_tells_the_leaders_end_and_nothing_is_out_of_r
         (GO_BACK, -1),
         (GO_BACK, 1),
     ]
+
+
+def test_a_follower_asks_its_leader_before_it_answers(world, monkeypatch):
+    monkeypatch.setattr(watermarks, "INTERVAL_S", 60)
+    world.starve(monkeypatch)
+    world.write()
+    leader = world.partition(1)
+    assert world.fetch(2).high_watermark == leader.data_end
+    world.write()
+    native, wanted = world.open("Fetch", world.token, node=2), [{"topic_id": world.topic_id}]
+    assert (
+        native.ask(partitions=wanted, credit_bytes=1, rack="r2").high_watermark == leader.data_end
+    )
+    monkeypatch.setattr(leader.group, "established", False)
+    leader.notify()
+    assert world.fetch(2).error_code == GO_BACK
 
 
 def test_only_the_leader_says_what_is_out_of_range(world, monkeypatch):
@@ -219,6 +232,7 @@ def test_readers_go_back_to_the_leader_and_return_later(world, monkeypatch, faul
     world.consume()
     begin(world, monkeypatch)
     world.run(0.1)
+    assert fault != "installing" or world.fetch(2).error_code == GO_BACK
     assert not world.reads_from_follower(within_s=3.5)
     assert fault == "killed" or world.fetch(2).error_code == GO_BACK
     heal(world) if heal else monkeypatch.undo()

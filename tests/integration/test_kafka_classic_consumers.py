@@ -142,6 +142,7 @@ def test_administration(kafka_node, name, member, tmp_path):
     assert [each["member"] for each in shown["partitions"]] == [told.member_id] * 4
     assert shown["protocol_type"] == "consumer"
     assert shown["partitions"][0]["metadata"].rstrip("\0") == "ü"  # This client adds a NUL.
+    assert "stop its members" in shell.run("group", "reset", name, "--to", "latest", "--yes").stderr
     with pytest.raises(KafkaException, match="NON_EMPTY_GROUP"):
         admin.delete_consumer_groups([name])[name].result()
     a.close()

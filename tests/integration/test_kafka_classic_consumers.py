@@ -132,7 +132,8 @@ def test_administration(kafka_node, name, member, tmp_path):
         Shell(kafka_node.bootstrap, tmp_path),
     )
     offsets = [ConsumerGroupTopicPartitions(name, [TopicPartition(name, 0, 0, "ü")])]
-    admin.alter_consumer_group_offsets(offsets)[name].result()
+    altered = admin.alter_consumer_group_offsets(offsets)[name].result()
+    assert not altered.topic_partitions[0].error
     share(a := member(client_id="mine"))
     (listed,) = (e for e in admin.list_consumer_groups().result().valid if e.group_id == name)
     assert (listed.type.name, listed.state.name) == ("CLASSIC", "STABLE")

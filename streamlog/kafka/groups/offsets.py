@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from typing import Final
+
 from consumer_groups.commands import ClassicCommit, CommitOffsets, OffsetToCommit
 from consumer_groups.limits import METADATA_BYTES_MAX
 from consumer_groups.types import (
@@ -33,6 +36,9 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
 from streamlog.v1 import group_service_pb2 as pb
 
+LOAD_WAIT_MS: Final = 5_000
+LOAD_CHECK_MS: Final = 50
+
 
 def find_partitions(
     parts: Parts, call: Call, name: str, numbers: list[int]
@@ -53,6 +59,7 @@ def find_partitions(
 
 async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
     """Of a partition that is named twice, the last offset counts."""
+    await _until_loaded(parts, request.body.group_id)
     offsets: dict[TopicPartition, OffsetToCommit] = {}
     refused: dict[tuple[str, int], ErrorCode] = {}
     for topic in request.body.topics:
@@ -70,6 +77,15 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
                 offsets[found] = OffsetToCommit(found, offset, metadata=metadata)
     code = await _commit(parts, request.body, (*offsets.values(),)) if offsets else ErrorCode.NONE
     return _answer(request.body, code, refused)
+
+
+async def _until_loaded(parts: Parts, name: str) -> None:
+    """A coordinator is named as soon as it is elected, and librdkafka's admin client asks it only
+    once. Raises as `CoordinatorRouting.of`."""
+    for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
+        if (await parts.broker.group_coordinators.of(name)).coordinator.leads:
+            return
+        await asyncio.sleep(LOAD_CHECK_MS / 1_000)
 
 
 async def _commit(

@@ -84,3 +84,11 @@ def test_offsets_need_rights_on_group_and_topic(world):
     assert committed(client, "t", "u", "none") == [T, denied, denied]
     assert committed(client) == [T]
     assert delete_offsets(client, "t", "u") == [0, denied]
+
+
+def test_a_commit_waits_for_a_coordinator_that_was_just_elected(world):
+    client, (at,) = world.connect(), world.parts(1).consumer_groups.coordinators()
+    at.log_replaced()
+    assert commit(client, T) == [Code.NOT_COORDINATOR]
+    world.loop.call_later(1, at.leadership_established, at.term)
+    assert commit(client, T) == [0]

@@ -36,13 +36,13 @@ _NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 def check_group_name(name: GroupName) -> None:
     """Raises INVALID_GROUP_NAME."""
-    if _is_name(name, NAME_CHARACTERS_MAX):
+    if len(name) <= NAME_CHARACTERS_MAX and name.isprintable() and name not in {"", ".", ".."}:
         return
     shown = ascii(name[:NAME_CHARACTERS_MAX])
     raise GroupError(
         Reason.INVALID_GROUP_NAME,
         f"group name {shown} ({len(name)} characters) is not allowed: 1 to {NAME_CHARACTERS_MAX}"
-        " characters of [a-zA-Z0-9._-], and not '.' or '..'",
+        " printable characters, and not '.' or '..'",
         {"name": shown, "length": str(len(name)), "maximum": str(NAME_CHARACTERS_MAX)},
     )
 

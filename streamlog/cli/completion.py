@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 from collections.abc import Awaitable, Callable
 from typing import Annotated, Final
 
@@ -33,7 +34,9 @@ def complete_topics(context: typer.Context, incomplete: str) -> list[str]:
 
 def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
     """Consumer groups of the cluster that the command line names so far."""
-    return [name for name in _asked(context, groups_of) if name.startswith(incomplete)]
+    # Others choose these names, and a shell takes them unquoted.
+    names = (name for name in _asked(context, groups_of) if shlex.quote(name) == name)
+    return [name for name in names if name.startswith(incomplete)]
 
 
 def _asked(context: typer.Context, names: Names) -> list[str]:

@@ -297,7 +297,7 @@ class Reason(Enum):
     # Consumer groups.
     INVALID_GROUP_NAME = ReasonInfo(
         INVALID_ARGUMENT,
-        "The name is not 1 to 249 characters of [a-zA-Z0-9._-], or is '.' or '..'.",
+        "The name is not 1 to 249 printable characters, or is '.' or '..'.",
         "Choose another name.",
         metadata=("name", "maximum", "length"),
     )

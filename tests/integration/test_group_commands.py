@@ -335,7 +335,7 @@ def test_a_member_that_can_not_be_one(shell: Shell) -> None:
     assert "--partition is not for --group" in refused(shell, 2, *group, TOPIC, "-p", "0")
     assert "without a committed offset" in refused(shell, 2, *group, TOPIC, "--from", "5")
     suggested(shell, "'numbers'", *group, "nmubers", "--exit")
-    assert "INVALID_GROUP_NAME" in refused(shell, 1, "consume", TOPIC, "--group", "a b", "--exit")
+    assert "INVALID_GROUP_NAME" in refused(shell, 1, "consume", TOPIC, "--group", "..", "--exit")
     assert "INVALID_PATTERN" in refused(shell, 1, *group, "--pattern", "(", "--exit")
 
 
@@ -369,7 +369,7 @@ def test_what_is_wrong_is_said_in_a_line(shell: Shell) -> None:
     suggested(shell, "'wrong'", "group", "describe", "wrnog")
     suggested(shell, "'wrong'", "group", "reset", "Wrong", "--to", "latest")
     assert "there is no group 'wrog'" in refused(shell, 1, "group", "delete", "wrog", "--yes")
-    assert "INVALID_GROUP_NAME" in refused(shell, 1, "group", "describe", "a b")
+    assert "INVALID_GROUP_NAME" in refused(shell, 1, "group", "describe", "..")
     reset = ("group", "reset", "wrong")
     assert "nothing says where to" in refused(shell, 2, *reset)
     both = refused(shell, 2, *reset, "--to", "latest", "--shift", "+1")

@@ -81,8 +81,9 @@ def _check_acl(acl: Acl) -> None:
         return
     named = acl.resource_type is not ResourceType.CLUSTER
     _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
-    allowed = f"1 to 249 characters of [a-zA-Z0-9._-], or {ANY} alone; a prefix has no {ANY}"
-    _match("name", acl.name, r"[a-zA-Z0-9._-]{1,249}", allowed)
+    characters = "[^*]" if acl.resource_type is ResourceType.GROUP else "[a-zA-Z0-9._-]"
+    allowed = f"1 to 249 characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
+    _match("name", acl.name, characters + "{1,249}", allowed)
 
 
 def _match(field: str, value: str, form: str, allowed: str) -> None:

@@ -71,13 +71,13 @@ def committing(
 BAD = [
     Bad("empty name", Reason.INVALID_GROUP_NAME, "1 to 249", join_as(subscribing("orders"), "")),
     Bad("long name", Reason.INVALID_GROUP_NAME, "(250 char", join_as(subscribing("orders"), "x" * 250)),
-    Bad("slash", Reason.INVALID_GROUP_NAME, "'a/b'", join_as(subscribing("orders"), "a/b")),
+    Bad("tab", Reason.INVALID_GROUP_NAME, r"'a\tb'", join_as(subscribing("orders"), "a\tb")),
     Bad("dots", Reason.INVALID_GROUP_NAME, "not '.'", join_as(subscribing("orders"), "..")),
     Bad(
         "store under a bad name",
         Reason.INVALID_GROUP_NAME,
-        "'?'",
-        lambda b: b.log.execute(StoreOffsets(GroupName("?"), positions(orders(0)), b.catalog, 1)),
+        "'.'",
+        lambda b: b.log.execute(StoreOffsets(GroupName("."), positions(orders(0)), b.catalog, 1)),
     ),
     Bad(
         "member id",

@@ -14,6 +14,7 @@ import pytest
 
 from streamlog.cli.completion import (
     CLUSTER_TIMEOUT_S,
+    complete_groups,
     complete_keys,
     complete_profiles,
     complete_settings,
@@ -49,6 +50,11 @@ def test_no_cluster(bootstrap: str, capfd: pytest.CaptureFixture[str]) -> None:
     """Nothing is offered, and nothing is said."""
     assert complete_topics(Given(bootstrap=bootstrap), "") == []  # type: ignore[arg-type]
     assert capfd.readouterr() == ("", "")
+
+
+def test_no_group_is_offered_that_a_shell_would_interpret(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("streamlog.cli.completion._asked", lambda *_: ["a b", "a$b", "a/b"])
+    assert complete_groups(Given(), "a") == ["a/b"]  # type: ignore[arg-type]
 
 
 def test_profiles_and_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -377,7 +377,7 @@ def test_what_a_member_may_not_say(world: GroupWorld) -> None:
             world.join(**{"member_id": "m9", "node": leader, **join})
         assert refused.value.reason == reason
     with pytest.raises(RefusedCall) as refused:
-        world.find(group="a/b")
+        world.find(group="..")
     assert refused.value.reason == "INVALID_GROUP_NAME"
     large = member.commit({0: 1}, note="x" * (METADATA_BYTES_MAX + 1))
     assert large.error.reason == "METADATA_TOO_LARGE"

@@ -210,7 +210,7 @@ def test_a_commit_that_is_wrong_in_itself(world: ConsumerWorld) -> None:
 @pytest.mark.parametrize(
     ("options", "kind", "reason", "metadata"),
     [
-        ({"group": "a/b"}, MembershipRefused, "INVALID_GROUP_NAME", {"maximum": "249"}),
+        ({"group": ".."}, MembershipRefused, "INVALID_GROUP_NAME", {"maximum": "249"}),
         ({"instance_id": "a b"}, ClientError, "INVALID_REQUEST", {"value": "'a b'"}),
         ({"pattern": "("}, MembershipRefused, "INVALID_PATTERN", {"pattern": "'('"}),
         ({"assignor": "fair"}, MembershipRefused, "UNKNOWN_ASSIGNOR", {}),

@@ -320,7 +320,7 @@ def test_groups_and_positions_are_deleted_when_nobody_needs_them(desk: Desk) -> 
     assert reason_of(desk, lambda admin: admin.describe_group(GROUP)) == "UNKNOWN_GROUP"
 
 
-@pytest.mark.parametrize("name", ["", "..", "a b", "x" * 250])
+@pytest.mark.parametrize("name", ["", "..", "a\tb", "x" * 250])
 def test_a_name_that_is_none(desk: Desk, name: str) -> None:
     """Is refused as such, by every call."""
     for work in (

@@ -287,3 +287,9 @@ def test_rights(world):
     assert not listed(a.client)
     a.client = own
     assert a.beat() == a.leave() == deleted(world.connect(world.user("c", "DELETE group g"))) == 0
+
+
+def test_a_group_and_its_acl_may_have_any_printable_name(world):
+    a, name = Member(world, token=world.user("a", "READ group büro:*")), 'büro:a/b@c "d"'
+    assert a.join(group_id=name).joined().error_code == 0
+    assert world.call("DescribeGroup", world.admin, group=name).summary.member_count == 1

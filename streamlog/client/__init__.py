@@ -25,6 +25,8 @@ from streamlog.client.errors import (
     OffsetOutOfRange,
     PermissionDenied,
     PositionUnknown,
+    QueueExists,
+    QueueUnknown,
     RecordRejected,
     RecordsLost,
     RecordUndecodable,
@@ -80,6 +82,8 @@ if TYPE_CHECKING:
         PartitionMove,
         ReplicaCopy,
     )
+    from streamlog.client.queues.admin import QueueDescription, QueueTotals
+    from streamlog.client.queues.bindings import Binding, HeaderCondition
     from streamlog.client.reading import Reading, ReadingProgress
     from streamlog.client.splits import Split
     from streamlog.model.access.entries import (
@@ -101,6 +105,7 @@ __all__ = [
     "Admin",
     "ApiKey",
     "AuthenticationFailed",
+    "Binding",
     "BufferFull",
     "CallPolicy",
     "Client",
@@ -127,6 +132,7 @@ __all__ = [
     "GroupPhase",
     "GroupRebalance",
     "GroupUnknown",
+    "HeaderCondition",
     "Identity",
     "MemberPhase",
     "MembershipRefused",
@@ -151,6 +157,10 @@ __all__ = [
     "PositionReset",
     "PositionUnknown",
     "Producer",
+    "QueueDescription",
+    "QueueExists",
+    "QueueTotals",
+    "QueueUnknown",
     "Quota",
     "Reading",
     "ReadingProgress",
@@ -188,6 +198,8 @@ _LOADED_LATE: Final = (
     ".operate.admin",
     ".operate.group_views",
     ".operate.operations",
+    ".queues.bindings",
+    ".queues.admin",
     ".splits",
     ".reading",
     ".client",

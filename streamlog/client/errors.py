@@ -190,6 +190,14 @@ class RecordUndecodable(ClientError):
         )
 
 
+class QueueUnknown(ClientError):
+    """There is no queue of this name."""
+
+
+class QueueExists(ClientError):
+    """A queue of this name exists, with another definition."""
+
+
 class GroupUnknown(ClientError):
     """There is no consumer group of this name."""
 
@@ -259,6 +267,8 @@ _BY_REASON: Mapping[str, type[ClientError]] = {
     Reason.OUT_OF_ORDER_SEQUENCE.name: SequenceBroken,
     Reason.PRODUCER_FENCED.name: SequenceBroken,
     Reason.OFFSET_OUT_OF_RANGE.name: OffsetOutOfRange,
+    Reason.UNKNOWN_QUEUE.name: QueueUnknown,
+    Reason.QUEUE_EXISTS.name: QueueExists,
     Reason.UNKNOWN_GROUP.name: GroupUnknown,
     Reason.GROUP_NOT_EMPTY.name: GroupInUse,
     Reason.GROUP_SUBSCRIBED.name: GroupInUse,

@@ -135,7 +135,8 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
     async def create(self, request: pb.CreateQueueRequest) -> pb.CreateQueueResponse:
         """See the proto file."""
         definition = checked(request.definition)
-        await require_topics(self._logs.view, named_topics(definition))
+        needed = bound_topics if request.validate_only else named_topics
+        await require_topics(self._logs.view, needed(definition))
         ends = await ends_of(self._logs, bound_topics(definition) if request.from_end else ())
         head = QueueHead(
             name=request.queue,
@@ -145,6 +146,9 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         )
         change = change_of(head, {at: (end,) * PRIORITIES for at, end in ends.items()}, {}, {})
         change.definition.CopyFrom(definition)
+        if request.validate_only:
+            decision = await self.read(lambda state: QueueMachine().decide(state, change))
+            return pb.CreateQueueResponse(created=bool(decision.response))
         return pb.CreateQueueResponse(created=bool(await self.execute(change)))
 
     async def queue(self, name: str) -> Queue:

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from streamlog.v1 import record_pb2 as streamlog_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamlog/v1/queue_service.proto\x12\x0cstreamlog.v1\x1a\x19streamlog/v1/record.proto\"w\n\x0fHeaderCondition\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x06\x65quals\x18\x02 \x01(\x0cH\x00\x12\x10\n\x06prefix\x18\x03 \x01(\x0cH\x00\x12*\n\x05range\x18\x04 \x01(\x0b\x32\x19.streamlog.v1.NumberRangeH\x00\x42\x06\n\x04test\"G\n\x0bNumberRange\x12\x12\n\x05least\x18\x01 \x01(\x01H\x00\x88\x01\x01\x12\x11\n\x04most\x18\x02 \x01(\x01H\x01\x88\x01\x01\x42\x08\n\x06_leastB\x07\n\x05_most\"\xb1\x01\n\x0cRecordFilter\x12\x13\n\x0bkey_pattern\x18\x01 \x01(\t\x12-\n\x06\x61ll_of\x18\x02 \x03(\x0b\x32\x1d.streamlog.v1.HeaderCondition\x12-\n\x06\x61ny_of\x18\x03 \x03(\x0b\x32\x1d.streamlog.v1.HeaderCondition\x12.\n\x07none_of\x18\x04 \x03(\x0b\x32\x1d.streamlog.v1.HeaderCondition\"D\n\x07\x42inding\x12\r\n\x05topic\x18\x01 \x01(\t\x12*\n\x06\x66ilter\x18\x02 \x01(\x0b\x32\x1a.streamlog.v1.RecordFilter\"\x94\x02\n\x0fQueueDefinition\x12\'\n\x08\x62indings\x18\x01 \x03(\x0b\x32\x15.streamlog.v1.Binding\x12=\n\x08settings\x18\x02 \x03(\x0b\x32+.streamlog.v1.QueueDefinition.SettingsEntry\x12\x39\n\x06labels\x18\x03 \x03(\x0b\x32).streamlog.v1.QueueDefinition.LabelsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x85\x01\n\x0bQueueTotals\x12\x12\n\ndeliveries\x18\x01 \x01(\x04\x12\x14\n\x0credeliveries\x18\x02 \x01(\x04\x12\x14\n\x0c\x61\x63knowledged\x18\x03 \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x04 \x01(\x04\x12\x0f\n\x07\x65xpired\x18\x05 \x01(\x04\x12\x0f\n\x07\x64\x65leted\x18\x06 \x01(\x04\"\xef\x01\n\x0bQueueStatus\x12\r\n\x05ready\x18\x01 \x01(\r\x12\x0e\n\x06leased\x18\x02 \x01(\r\x12\x0f\n\x07\x64\x65layed\x18\x03 \x01(\r\x12\x0c\n\x04\x64\x65\x61\x64\x18\x04 \x01(\r\x12\x0e\n\x06unread\x18\x05 \x01(\x04\x12\x15\n\roldest_age_ms\x18\x06 \x01(\x04\x12\x19\n\x11waiting_receivers\x18\x07 \x01(\r\x12\x0e\n\x06paused\x18\x08 \x01(\t\x12\x10\n\x08problems\x18\t \x03(\t\x12)\n\x06totals\x18\n \x01(\x0b\x32\x19.streamlog.v1.QueueTotals\x12\x13\n\x0b\x63oordinator\x18\x0b \x01(\r\"\x95\x01\n\x10QueueDescription\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12)\n\x06status\x18\x03 \x01(\x0b\x32\x19.streamlog.v1.QueueStatus\x12\x15\n\rcreated_at_ms\x18\x04 \x01(\x03\"h\n\x12\x43reateQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12\x10\n\x08\x66rom_end\x18\x03 \x01(\x08\"&\n\x13\x43reateQueueResponse\x12\x0f\n\x07\x63reated\x18\x01 \x01(\x08\"\x96\x01\n\x11\x41lterQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12\x16\n\x0ereset_settings\x18\x03 \x03(\t\x12\x15\n\rremove_labels\x18\x04 \x03(\t\x12\x10\n\x08\x66rom_end\x18\x05 \x01(\x08\"G\n\x12\x41lterQueueResponse\x12\x31\n\ndefinition\x18\x01 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\"#\n\x12\x44\x65leteQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteQueueResponse\"\"\n\x11PurgeQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\"\x14\n\x12PurgeQueueResponse\"%\n\x14\x44\x65scribeQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\"F\n\x15\x44\x65scribeQueueResponse\x12-\n\x05queue\x18\x01 \x01(\x0b\x32\x1e.streamlog.v1.QueueDescription\"#\n\x11ListQueuesRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\"D\n\x12ListQueuesResponse\x12.\n\x06queues\x18\x01 \x03(\x0b\x32\x1e.streamlog.v1.QueueDescription\"\x83\x01\n\x0eReceiveRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x14\n\x0cmax_messages\x18\x02 \x01(\r\x12\x0f\n\x07wait_ms\x18\x03 \x01(\r\x12\x15\n\x08lease_ms\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\x17\n\x0fseveral_per_key\x18\x05 \x01(\x08\x42\x0b\n\t_lease_ms\"\xc0\x01\n\x0cQueueMessage\x12\x0f\n\x07receipt\x18\x01 \x01(\x0c\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x11\n\tpartition\x18\x03 \x01(\r\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x14\n\x0ctimestamp_ms\x18\x05 \x01(\x12\x12$\n\x06record\x18\x06 \x01(\x0b\x32\x14.streamlog.v1.Record\x12\x12\n\ndeliveries\x18\x07 \x01(\r\x12\x1d\n\x15\x66irst_delivered_at_ms\x18\x08 \x01(\x03\"d\n\x0fReceiveResponse\x12,\n\x08messages\x18\x01 \x03(\x0b\x32\x1a.streamlog.v1.QueueMessage\x12\x10\n\x08lease_ms\x18\x02 \x01(\r\x12\x11\n\twaited_ms\x18\x03 \x01(\r\"\x87\x01\n\nSettlement\x12\x10\n\x08receipts\x18\x01 \x03(\x0c\x12.\n\x0b\x64isposition\x18\x02 \x01(\x0e\x32\x19.streamlog.v1.Disposition\x12\x18\n\x0b\x64uration_ms\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\r\n\x05\x65rror\x18\x04 \x01(\tB\x0e\n\x0c_duration_ms\"M\n\rSettleRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12-\n\x0bsettlements\x18\x02 \x03(\x0b\x32\x18.streamlog.v1.Settlement\"=\n\x0eSettleResponse\x12+\n\x07results\x18\x01 \x03(\x0e\x32\x1a.streamlog.v1.SettleResult*\x9e\x01\n\x0b\x44isposition\x12\x1b\n\x17\x44ISPOSITION_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x44ISPOSITION_ACK\x10\x01\x12\x14\n\x10\x44ISPOSITION_NACK\x10\x02\x12\x16\n\x12\x44ISPOSITION_REJECT\x10\x03\x12\x17\n\x13\x44ISPOSITION_RELEASE\x10\x04\x12\x16\n\x12\x44ISPOSITION_EXTEND\x10\x05*z\n\x0cSettleResult\x12\x1d\n\x19SETTLE_RESULT_UNSPECIFIED\x10\x00\x12\x14\n\x10SETTLE_RESULT_OK\x10\x01\x12\x1d\n\x19SETTLE_RESULT_LEASE_ENDED\x10\x02\x12\x16\n\x12SETTLE_RESULT_GONE\x10\x03\x32\x90\x05\n\x0cQueueService\x12R\n\x0b\x43reateQueue\x12 .streamlog.v1.CreateQueueRequest\x1a!.streamlog.v1.CreateQueueResponse\x12O\n\nAlterQueue\x12\x1f.streamlog.v1.AlterQueueRequest\x1a .streamlog.v1.AlterQueueResponse\x12R\n\x0b\x44\x65leteQueue\x12 .streamlog.v1.DeleteQueueRequest\x1a!.streamlog.v1.DeleteQueueResponse\x12O\n\nPurgeQueue\x12\x1f.streamlog.v1.PurgeQueueRequest\x1a .streamlog.v1.PurgeQueueResponse\x12X\n\rDescribeQueue\x12\".streamlog.v1.DescribeQueueRequest\x1a#.streamlog.v1.DescribeQueueResponse\x12O\n\nListQueues\x12\x1f.streamlog.v1.ListQueuesRequest\x1a .streamlog.v1.ListQueuesResponse\x12\x46\n\x07Receive\x12\x1c.streamlog.v1.ReceiveRequest\x1a\x1d.streamlog.v1.ReceiveResponse\x12\x43\n\x06Settle\x12\x1b.streamlog.v1.SettleRequest\x1a\x1c.streamlog.v1.SettleResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamlog/v1/queue_service.proto\x12\x0cstreamlog.v1\x1a\x19streamlog/v1/record.proto\"w\n\x0fHeaderCondition\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x06\x65quals\x18\x02 \x01(\x0cH\x00\x12\x10\n\x06prefix\x18\x03 \x01(\x0cH\x00\x12*\n\x05range\x18\x04 \x01(\x0b\x32\x19.streamlog.v1.NumberRangeH\x00\x42\x06\n\x04test\"G\n\x0bNumberRange\x12\x12\n\x05least\x18\x01 \x01(\x01H\x00\x88\x01\x01\x12\x11\n\x04most\x18\x02 \x01(\x01H\x01\x88\x01\x01\x42\x08\n\x06_leastB\x07\n\x05_most\"\xb1\x01\n\x0cRecordFilter\x12\x13\n\x0bkey_pattern\x18\x01 \x01(\t\x12-\n\x06\x61ll_of\x18\x02 \x03(\x0b\x32\x1d.streamlog.v1.HeaderCondition\x12-\n\x06\x61ny_of\x18\x03 \x03(\x0b\x32\x1d.streamlog.v1.HeaderCondition\x12.\n\x07none_of\x18\x04 \x03(\x0b\x32\x1d.streamlog.v1.HeaderCondition\"D\n\x07\x42inding\x12\r\n\x05topic\x18\x01 \x01(\t\x12*\n\x06\x66ilter\x18\x02 \x01(\x0b\x32\x1a.streamlog.v1.RecordFilter\"\x94\x02\n\x0fQueueDefinition\x12\'\n\x08\x62indings\x18\x01 \x03(\x0b\x32\x15.streamlog.v1.Binding\x12=\n\x08settings\x18\x02 \x03(\x0b\x32+.streamlog.v1.QueueDefinition.SettingsEntry\x12\x39\n\x06labels\x18\x03 \x03(\x0b\x32).streamlog.v1.QueueDefinition.LabelsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x85\x01\n\x0bQueueTotals\x12\x12\n\ndeliveries\x18\x01 \x01(\x04\x12\x14\n\x0credeliveries\x18\x02 \x01(\x04\x12\x14\n\x0c\x61\x63knowledged\x18\x03 \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x04 \x01(\x04\x12\x0f\n\x07\x65xpired\x18\x05 \x01(\x04\x12\x0f\n\x07\x64\x65leted\x18\x06 \x01(\x04\"\xef\x01\n\x0bQueueStatus\x12\r\n\x05ready\x18\x01 \x01(\r\x12\x0e\n\x06leased\x18\x02 \x01(\r\x12\x0f\n\x07\x64\x65layed\x18\x03 \x01(\r\x12\x0c\n\x04\x64\x65\x61\x64\x18\x04 \x01(\r\x12\x0e\n\x06unread\x18\x05 \x01(\x04\x12\x15\n\roldest_age_ms\x18\x06 \x01(\x04\x12\x19\n\x11waiting_receivers\x18\x07 \x01(\r\x12\x0e\n\x06paused\x18\x08 \x01(\t\x12\x10\n\x08problems\x18\t \x03(\t\x12)\n\x06totals\x18\n \x01(\x0b\x32\x19.streamlog.v1.QueueTotals\x12\x13\n\x0b\x63oordinator\x18\x0b \x01(\r\"\x95\x01\n\x10QueueDescription\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12)\n\x06status\x18\x03 \x01(\x0b\x32\x19.streamlog.v1.QueueStatus\x12\x15\n\rcreated_at_ms\x18\x04 \x01(\x03\"\x7f\n\x12\x43reateQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12\x10\n\x08\x66rom_end\x18\x03 \x01(\x08\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\"&\n\x13\x43reateQueueResponse\x12\x0f\n\x07\x63reated\x18\x01 \x01(\x08\"\x96\x01\n\x11\x41lterQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12\x16\n\x0ereset_settings\x18\x03 \x03(\t\x12\x15\n\rremove_labels\x18\x04 \x03(\t\x12\x10\n\x08\x66rom_end\x18\x05 \x01(\x08\"G\n\x12\x41lterQueueResponse\x12\x31\n\ndefinition\x18\x01 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\"#\n\x12\x44\x65leteQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteQueueResponse\"\"\n\x11PurgeQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\"\x14\n\x12PurgeQueueResponse\"%\n\x14\x44\x65scribeQueueRequest\x12\r\n\x05queue\x18\x01 \x01(\t\"F\n\x15\x44\x65scribeQueueResponse\x12-\n\x05queue\x18\x01 \x01(\x0b\x32\x1e.streamlog.v1.QueueDescription\"#\n\x11ListQueuesRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\"D\n\x12ListQueuesResponse\x12.\n\x06queues\x18\x01 \x03(\x0b\x32\x1e.streamlog.v1.QueueDescription\"\x83\x01\n\x0eReceiveRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x14\n\x0cmax_messages\x18\x02 \x01(\r\x12\x0f\n\x07wait_ms\x18\x03 \x01(\r\x12\x15\n\x08lease_ms\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\x17\n\x0fseveral_per_key\x18\x05 \x01(\x08\x42\x0b\n\t_lease_ms\"\xc0\x01\n\x0cQueueMessage\x12\x0f\n\x07receipt\x18\x01 \x01(\x0c\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x11\n\tpartition\x18\x03 \x01(\r\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x14\n\x0ctimestamp_ms\x18\x05 \x01(\x12\x12$\n\x06record\x18\x06 \x01(\x0b\x32\x14.streamlog.v1.Record\x12\x12\n\ndeliveries\x18\x07 \x01(\r\x12\x1d\n\x15\x66irst_delivered_at_ms\x18\x08 \x01(\x03\"d\n\x0fReceiveResponse\x12,\n\x08messages\x18\x01 \x03(\x0b\x32\x1a.streamlog.v1.QueueMessage\x12\x10\n\x08lease_ms\x18\x02 \x01(\r\x12\x11\n\twaited_ms\x18\x03 \x01(\r\"\x87\x01\n\nSettlement\x12\x10\n\x08receipts\x18\x01 \x03(\x0c\x12.\n\x0b\x64isposition\x18\x02 \x01(\x0e\x32\x19.streamlog.v1.Disposition\x12\x18\n\x0b\x64uration_ms\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\r\n\x05\x65rror\x18\x04 \x01(\tB\x0e\n\x0c_duration_ms\"M\n\rSettleRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12-\n\x0bsettlements\x18\x02 \x03(\x0b\x32\x18.streamlog.v1.Settlement\"=\n\x0eSettleResponse\x12+\n\x07results\x18\x01 \x03(\x0e\x32\x1a.streamlog.v1.SettleResult*\x9e\x01\n\x0b\x44isposition\x12\x1b\n\x17\x44ISPOSITION_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x44ISPOSITION_ACK\x10\x01\x12\x14\n\x10\x44ISPOSITION_NACK\x10\x02\x12\x16\n\x12\x44ISPOSITION_REJECT\x10\x03\x12\x17\n\x13\x44ISPOSITION_RELEASE\x10\x04\x12\x16\n\x12\x44ISPOSITION_EXTEND\x10\x05*z\n\x0cSettleResult\x12\x1d\n\x19SETTLE_RESULT_UNSPECIFIED\x10\x00\x12\x14\n\x10SETTLE_RESULT_OK\x10\x01\x12\x1d\n\x19SETTLE_RESULT_LEASE_ENDED\x10\x02\x12\x16\n\x12SETTLE_RESULT_GONE\x10\x03\x32\x90\x05\n\x0cQueueService\x12R\n\x0b\x43reateQueue\x12 .streamlog.v1.CreateQueueRequest\x1a!.streamlog.v1.CreateQueueResponse\x12O\n\nAlterQueue\x12\x1f.streamlog.v1.AlterQueueRequest\x1a .streamlog.v1.AlterQueueResponse\x12R\n\x0b\x44\x65leteQueue\x12 .streamlog.v1.DeleteQueueRequest\x1a!.streamlog.v1.DeleteQueueResponse\x12O\n\nPurgeQueue\x12\x1f.streamlog.v1.PurgeQueueRequest\x1a .streamlog.v1.PurgeQueueResponse\x12X\n\rDescribeQueue\x12\".streamlog.v1.DescribeQueueRequest\x1a#.streamlog.v1.DescribeQueueResponse\x12O\n\nListQueues\x12\x1f.streamlog.v1.ListQueuesRequest\x1a .streamlog.v1.ListQueuesResponse\x12\x46\n\x07Receive\x12\x1c.streamlog.v1.ReceiveRequest\x1a\x1d.streamlog.v1.ReceiveResponse\x12\x43\n\x06Settle\x12\x1b.streamlog.v1.SettleRequest\x1a\x1c.streamlog.v1.SettleResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,10 +36,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_QUEUEDEFINITION_SETTINGSENTRY']._serialized_options = b'8\001'
   _globals['_QUEUEDEFINITION_LABELSENTRY']._loaded_options = None
   _globals['_QUEUEDEFINITION_LABELSENTRY']._serialized_options = b'8\001'
-  _globals['_DISPOSITION']._serialized_start=2750
-  _globals['_DISPOSITION']._serialized_end=2908
-  _globals['_SETTLERESULT']._serialized_start=2910
-  _globals['_SETTLERESULT']._serialized_end=3032
+  _globals['_DISPOSITION']._serialized_start=2773
+  _globals['_DISPOSITION']._serialized_end=2931
+  _globals['_SETTLERESULT']._serialized_start=2933
+  _globals['_SETTLERESULT']._serialized_end=3055
   _globals['_HEADERCONDITION']._serialized_start=77
   _globals['_HEADERCONDITION']._serialized_end=196
   _globals['_NUMBERRANGE']._serialized_start=198
@@ -61,41 +61,41 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_QUEUEDESCRIPTION']._serialized_start=1179
   _globals['_QUEUEDESCRIPTION']._serialized_end=1328
   _globals['_CREATEQUEUEREQUEST']._serialized_start=1330
-  _globals['_CREATEQUEUEREQUEST']._serialized_end=1434
-  _globals['_CREATEQUEUERESPONSE']._serialized_start=1436
-  _globals['_CREATEQUEUERESPONSE']._serialized_end=1474
-  _globals['_ALTERQUEUEREQUEST']._serialized_start=1477
-  _globals['_ALTERQUEUEREQUEST']._serialized_end=1627
-  _globals['_ALTERQUEUERESPONSE']._serialized_start=1629
-  _globals['_ALTERQUEUERESPONSE']._serialized_end=1700
-  _globals['_DELETEQUEUEREQUEST']._serialized_start=1702
-  _globals['_DELETEQUEUEREQUEST']._serialized_end=1737
-  _globals['_DELETEQUEUERESPONSE']._serialized_start=1739
-  _globals['_DELETEQUEUERESPONSE']._serialized_end=1760
-  _globals['_PURGEQUEUEREQUEST']._serialized_start=1762
-  _globals['_PURGEQUEUEREQUEST']._serialized_end=1796
-  _globals['_PURGEQUEUERESPONSE']._serialized_start=1798
-  _globals['_PURGEQUEUERESPONSE']._serialized_end=1818
-  _globals['_DESCRIBEQUEUEREQUEST']._serialized_start=1820
-  _globals['_DESCRIBEQUEUEREQUEST']._serialized_end=1857
-  _globals['_DESCRIBEQUEUERESPONSE']._serialized_start=1859
-  _globals['_DESCRIBEQUEUERESPONSE']._serialized_end=1929
-  _globals['_LISTQUEUESREQUEST']._serialized_start=1931
-  _globals['_LISTQUEUESREQUEST']._serialized_end=1966
-  _globals['_LISTQUEUESRESPONSE']._serialized_start=1968
-  _globals['_LISTQUEUESRESPONSE']._serialized_end=2036
-  _globals['_RECEIVEREQUEST']._serialized_start=2039
-  _globals['_RECEIVEREQUEST']._serialized_end=2170
-  _globals['_QUEUEMESSAGE']._serialized_start=2173
-  _globals['_QUEUEMESSAGE']._serialized_end=2365
-  _globals['_RECEIVERESPONSE']._serialized_start=2367
-  _globals['_RECEIVERESPONSE']._serialized_end=2467
-  _globals['_SETTLEMENT']._serialized_start=2470
-  _globals['_SETTLEMENT']._serialized_end=2605
-  _globals['_SETTLEREQUEST']._serialized_start=2607
-  _globals['_SETTLEREQUEST']._serialized_end=2684
-  _globals['_SETTLERESPONSE']._serialized_start=2686
-  _globals['_SETTLERESPONSE']._serialized_end=2747
-  _globals['_QUEUESERVICE']._serialized_start=3035
-  _globals['_QUEUESERVICE']._serialized_end=3691
+  _globals['_CREATEQUEUEREQUEST']._serialized_end=1457
+  _globals['_CREATEQUEUERESPONSE']._serialized_start=1459
+  _globals['_CREATEQUEUERESPONSE']._serialized_end=1497
+  _globals['_ALTERQUEUEREQUEST']._serialized_start=1500
+  _globals['_ALTERQUEUEREQUEST']._serialized_end=1650
+  _globals['_ALTERQUEUERESPONSE']._serialized_start=1652
+  _globals['_ALTERQUEUERESPONSE']._serialized_end=1723
+  _globals['_DELETEQUEUEREQUEST']._serialized_start=1725
+  _globals['_DELETEQUEUEREQUEST']._serialized_end=1760
+  _globals['_DELETEQUEUERESPONSE']._serialized_start=1762
+  _globals['_DELETEQUEUERESPONSE']._serialized_end=1783
+  _globals['_PURGEQUEUEREQUEST']._serialized_start=1785
+  _globals['_PURGEQUEUEREQUEST']._serialized_end=1819
+  _globals['_PURGEQUEUERESPONSE']._serialized_start=1821
+  _globals['_PURGEQUEUERESPONSE']._serialized_end=1841
+  _globals['_DESCRIBEQUEUEREQUEST']._serialized_start=1843
+  _globals['_DESCRIBEQUEUEREQUEST']._serialized_end=1880
+  _globals['_DESCRIBEQUEUERESPONSE']._serialized_start=1882
+  _globals['_DESCRIBEQUEUERESPONSE']._serialized_end=1952
+  _globals['_LISTQUEUESREQUEST']._serialized_start=1954
+  _globals['_LISTQUEUESREQUEST']._serialized_end=1989
+  _globals['_LISTQUEUESRESPONSE']._serialized_start=1991
+  _globals['_LISTQUEUESRESPONSE']._serialized_end=2059
+  _globals['_RECEIVEREQUEST']._serialized_start=2062
+  _globals['_RECEIVEREQUEST']._serialized_end=2193
+  _globals['_QUEUEMESSAGE']._serialized_start=2196
+  _globals['_QUEUEMESSAGE']._serialized_end=2388
+  _globals['_RECEIVERESPONSE']._serialized_start=2390
+  _globals['_RECEIVERESPONSE']._serialized_end=2490
+  _globals['_SETTLEMENT']._serialized_start=2493
+  _globals['_SETTLEMENT']._serialized_end=2628
+  _globals['_SETTLEREQUEST']._serialized_start=2630
+  _globals['_SETTLEREQUEST']._serialized_end=2707
+  _globals['_SETTLERESPONSE']._serialized_start=2709
+  _globals['_SETTLERESPONSE']._serialized_end=2770
+  _globals['_QUEUESERVICE']._serialized_start=3058
+  _globals['_QUEUESERVICE']._serialized_end=3714
 # @@protoc_insertion_point(module_scope)

@@ -152,14 +152,16 @@ class QueueDescription(_message.Message):
     def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., status: _Optional[_Union[QueueStatus, _Mapping]] = ..., created_at_ms: _Optional[int] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
-    __slots__ = ("queue", "definition", "from_end")
+    __slots__ = ("queue", "definition", "from_end", "validate_only")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     FROM_END_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     queue: str
     definition: QueueDefinition
     from_end: bool
-    def __init__(self, queue: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., from_end: bool = ...) -> None: ...
+    validate_only: bool
+    def __init__(self, queue: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., from_end: bool = ..., validate_only: bool = ...) -> None: ...
 
 class CreateQueueResponse(_message.Message):
     __slots__ = ("created",)

@@ -361,11 +361,13 @@ class ClusterMetadata:
         *,
         idempotent: bool,
         timeout_ms: float | None = None,
+        wait_ms: float = 0,
     ) -> ResponseT:
         """Call a method that any node answers, trying nodes in turn until the total timeout.
 
         A failure that may have taken effect is retried only when the call is idempotent. Then a
         node that says nothing is also left soon for the next one, and given more time each round.
+        `wait_ms`: so long the node may hold the call on purpose; each try gets it on top.
         Raises the last ClientError; TlsFailed at once when no node ever answered, and all fail so.
         """
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
@@ -383,7 +385,8 @@ class ClusterMetadata:
                         method,
                         request,
                         response,
-                        min(remaining_ms, node_timeout_ms, self.policy.request_timeout_ms),
+                        min(remaining_ms, node_timeout_ms, self.policy.request_timeout_ms)
+                        + wait_ms,
                     )
                 except ClientError as failure:
                     if not failure.retriable or (failure.indefinite and not idempotent):

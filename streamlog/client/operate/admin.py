@@ -42,6 +42,7 @@ from streamlog.client.operate.operations import (
     condition_from_wire,
 )
 from streamlog.client.operate.views import view
+from streamlog.client.queues.admin import QueueOperations
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
@@ -259,7 +260,7 @@ class ClusterDescription:
     """That all nodes know; above `cluster_version`: `raise_cluster_version` may follow."""
 
 
-class Admin(ClusterOperations, GroupOperations, AccessOperations):
+class Admin(ClusterOperations, GroupOperations, AccessOperations, QueueOperations):
     """Administers topics, consumer groups, access and the cluster; an asynchronous context manager.
 
     Args:
@@ -270,7 +271,7 @@ class Admin(ClusterOperations, GroupOperations, AccessOperations):
         environment: Transport, clock and randomness; default: the real ones.
 
     What many methods take:
-        name, topic: Of a topic, or of a group where the method is about groups.
+        name, topic: Of a topic, or of the group or queue that the method is about.
         partitions: How many; or which: pairs (topic, number).
         partition: The number of one.
         before: An offset for each pair (topic, number).

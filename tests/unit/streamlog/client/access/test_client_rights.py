@@ -66,6 +66,11 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "list_offsets": ("ListOffsets", [PAIR], "latest"),
     "list_topics": ("ListTopics",),
     "move_partitions": ("MovePartitions", [PartitionAssignment(*PAIR, (1,))]),
+    **{
+        f"{verb}_queue": (f"{verb.title()}Queue", "g")
+        for verb in ("create", "alter", "delete", "purge", "describe")
+    },
+    "list_queues": ("ListQueues",),
     "raise_cluster_version": ("RaiseClusterVersion",),
     "rebalance": ("Rebalance",),
     "remove_node": ("RemoveNode", 1),
@@ -83,6 +88,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "alter_access": {"put": [Quota("*", 10**9)]},
     "alter_topic": {"config": {"retention.ms": -1}},
     "begin_maintenance": {"force": True},
+    "create_queue": {"topic": "orders", "settings": {"dead.letter.topic": ""}},
     "create_topic": {"replication_factor": 1},
     "force_recover": {"dry_run": True},
     "force_recover_cluster": {"dry_run": True},
@@ -148,10 +154,12 @@ async def carry_out(name: str, client: Client, address: str) -> Any:
 async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
     world: ClientWorld, name: str, as_node: bool
 ) -> None:
-    rule, is_list = RULE[CALLS[name][0]], name in {"list_topics", "list_groups"}
+    rule, is_list = RULE[CALLS[name][0]], name in {"list_topics", "list_groups", "list_queues"}
     rights = [*rule.needs, *filter(None, [rule.each])]
     if "group" in name:
         await world.admin.reset_group_offsets("g", {PAIR: 1}, create=True)
+    if "queue" in name:
+        await world.admin.create_queue("g", **OPTIONS["create_queue"])
     if as_node:
         assert await carry_out(name, world.client(None, as_node=True), world.address) or not is_list
         return
@@ -177,5 +185,5 @@ def test_the_table_has_every_method_and_every_call() -> None:
     methods = {name for name, _ in inspect.getmembers(Admin, inspect.isfunction) if name[0] != "_"}
     assert methods - {"close"} == OF_ADMIN.keys()
     source = "".join(map(Path.read_text, Path(streamlog.client.__file__).parent.rglob("*.py")))
-    used = {name for name in RULE if re.search(rf'["}}/]{name}"', source)}
+    used = {name for name in RULE if re.search(rf'["}}/]{name}"|pb\.{name}Request\(', source)}
     assert used == {call for calls in CALLS.values() for call in calls}

@@ -1,0 +1,185 @@
+"""Administration of queues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.client import arguments
+from streamlog.client.arguments import check_text, several, texts
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.errors import TopicExists
+from streamlog.client.operate.views import view
+from streamlog.client.queues.bindings import Binding, from_message, to_message
+from streamlog.client.queues.calls import call_queues
+from streamlog.v1 import queue_service_pb2 as pb
+from streamlog.v1.admin_service_pb2 import CreateTopicRequest, CreateTopicResponse
+
+DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
+
+
+@dataclass(frozen=True, slots=True)
+class QueueTotals:
+    """Since the queue was made; docs/api.md says what each counts."""
+
+    deliveries: int
+    redeliveries: int
+    acknowledged: int
+    dead_letters: int
+    expired: int
+    deleted: int
+
+
+@dataclass(frozen=True, slots=True)
+class QueueDescription:
+    """A queue and how it stands; docs/api.md has the meanings, at QueueStatus."""
+
+    name: str
+    bindings: tuple[Binding, ...]
+    settings: Mapping[str, str]
+    """Those that differ from their defaults."""
+    labels: Mapping[str, str]
+    created_at_ms: int
+    ready: int
+    leased: int
+    delayed: int
+    dead: int
+    unread: int
+    oldest_age_ms: int
+    waiting_receivers: int
+    paused: str
+    problems: tuple[str, ...]
+    totals: QueueTotals
+    coordinator: int
+
+
+class QueueOperations:
+    """The part of `Admin` that is about queues."""
+
+    _metadata: ClusterMetadata
+
+    async def create_queue(
+        self,
+        name: str,
+        *,
+        topic: str | None = None,
+        bindings: Iterable[Binding] = (),
+        settings: Mapping[str, str | float] | None = None,
+        labels: Mapping[str, str] | None = None,
+        from_end: bool = False,
+    ) -> bool:
+        """Make a queue; False when it was there already, just so.
+
+        Args:
+            name: 1 to 200 characters of [a-zA-Z0-9._-].
+            topic: All its records come into the queue.
+            bindings: Further topics, or parts of them.
+            settings: By name. Unless they have "dead.letter.topic" ("" for none), the topic NAME.dlq
+                is made for it, which keeps its records for ever.
+            labels: For the application.
+            from_end: Leave out the records that are there already.
+
+        Raises QueueExists when it has another definition, TopicUnknown.
+        """
+        check_text(name=name)
+        definition = _definition(topic, bindings, settings, labels)
+        if not definition.bindings:
+            raise ValueError(f"queue {name!r} would read nothing; give a topic, or bindings")
+        request = pb.CreateQueueRequest(queue=name, definition=definition, from_end=bool(from_end))
+        if DEAD_LETTER_TOPIC not in definition.settings:
+            request.definition.settings[DEAD_LETTER_TOPIC] = f"{name}.dlq"
+            request.validate_only = True  # A refusal must leave no topic behind.
+            if not (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created:
+                return False
+            await self._create_dead_letter_topic(f"{name}.dlq")
+            request.validate_only = False
+        return (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created
+
+    async def _create_dead_letter_topic(self, name: str) -> None:
+        method = "/streamlog.v1.AdminService/CreateTopic"
+        request = CreateTopicRequest(name=name, partition_count=1, config={"retention.ms": "-1"})
+        with suppress(TopicExists):
+            await self._metadata.call_any(method, request, CreateTopicResponse, idempotent=True)
+
+    async def alter_queue(
+        self,
+        name: str,
+        *,
+        settings: Mapping[str, str | float] | None = None,
+        reset: Iterable[str] = (),
+        bindings: Iterable[Binding] = (),
+        labels: Mapping[str, str] | None = None,
+        remove_labels: Iterable[str] = (),
+        from_end: bool = False,
+    ) -> None:
+        """Change a queue while its workers go on.
+
+        Args:
+            name: Of the queue.
+            settings: To set.
+            reset: Settings that get their defaults.
+            bindings: If there are any, they replace all. Messages of a topic that is left out are dropped.
+            labels: To set.
+            remove_labels: Their names.
+            from_end: Leave out the records that newly bound topics have already.
+        """
+        check_text(name=name)
+        request = pb.AlterQueueRequest(
+            queue=name,
+            definition=_definition(None, bindings, settings, labels),
+            reset_settings=texts("reset", reset),
+            remove_labels=texts("remove_labels", remove_labels),
+            from_end=bool(from_end),
+        )
+        await call_queues(self._metadata, request, pb.AlterQueueResponse)
+
+    async def delete_queue(self, name: str) -> None:
+        """Its topics stay, that of its dead letters too. Raises QueueUnknown."""
+        check_text(name=name)
+        await call_queues(self._metadata, pb.DeleteQueueRequest(queue=name), pb.DeleteQueueResponse)
+
+    async def purge_queue(self, name: str) -> None:
+        """Drop all messages that it has now; its topics keep them. Raises QueueUnknown."""
+        check_text(name=name)
+        await call_queues(self._metadata, pb.PurgeQueueRequest(queue=name), pb.PurgeQueueResponse)
+
+    async def describe_queue(self, name: str) -> QueueDescription:
+        """With all that was stored before the call. Raises QueueUnknown."""
+        check_text(name=name)
+        request = pb.DescribeQueueRequest(queue=name)
+        return _described(
+            (await call_queues(self._metadata, request, pb.DescribeQueueResponse)).queue
+        )
+
+    async def list_queues(self, prefix: str = "") -> list[QueueDescription]:
+        """Those whose names have a `prefix`, without their filters, settings and labels."""
+        check_text(prefix=prefix)
+        request = pb.ListQueuesRequest(prefix=prefix)
+        answer = await call_queues(self._metadata, request, pb.ListQueuesResponse)
+        return [_described(each) for each in answer.queues]
+
+
+def _definition(
+    topic: str | None, bindings: object, settings: object, labels: object
+) -> pb.QueueDefinition:
+    every = ([] if topic is None else [Binding(topic)]) + several("bindings", bindings)
+    return pb.QueueDefinition(
+        bindings=map(to_message, every),
+        settings=arguments.settings(settings),
+        labels=arguments.settings(labels),
+    )
+
+
+def _described(told: pb.QueueDescription) -> QueueDescription:
+    return view(
+        QueueDescription,
+        told.status,
+        name=told.name,
+        bindings=tuple(map(from_message, told.definition.bindings)),
+        settings=dict(sorted(told.definition.settings.items())),
+        labels=dict(sorted(told.definition.labels.items())),
+        created_at_ms=told.created_at_ms,
+        totals=view(QueueTotals, told.status.totals),
+    )

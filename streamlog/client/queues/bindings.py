@@ -1,0 +1,90 @@
+"""Which records of a topic come into a queue."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import KW_ONLY, dataclass
+from math import inf
+from typing import Final
+
+from streamlog.client.arguments import check_range, check_text, several
+from streamlog.v1 import queue_service_pb2 as pb
+
+_LISTS: Final = ("all_of", "any_of", "none_of")
+
+
+@dataclass(frozen=True, slots=True)
+class HeaderCondition:
+    """A header of this `name` `equals` a value, has a `prefix`, or is a number from `least` to `most`.
+    With none of them: it exists."""
+
+    name: str
+    _: KW_ONLY
+    equals: bytes | str | None = None
+    prefix: bytes | str | None = None
+    least: float | None = None
+    most: float | None = None
+
+    def __post_init__(self) -> None:
+        check_text(name=self.name)
+        for name in ("least", "most"):
+            check_range(name, getattr(self, name), -inf, inf, none=True)
+        for name in ("equals", "prefix"):
+            if isinstance(value := getattr(self, name), str):
+                object.__setattr__(self, name, value.encode())
+            elif not isinstance(value, bytes | None):
+                raise TypeError(f"{name} is {value!r}; give text or bytes, or least and most")
+        tests = self.equals, self.prefix, self.most if self.least is None else self.least
+        if tests.count(None) < 2:
+            raise ValueError(f"header {self.name!r}: give one of equals, prefix, least and most")
+
+
+@dataclass(frozen=True, slots=True)
+class Binding:
+    """The records of a `topic` whose `key` matches a pattern such as "eu.*.paid" or "eu.#", and whose
+    headers meet `all_of`, `any_of` and `none_of` these conditions."""
+
+    topic: str
+    _: KW_ONLY
+    key: str = ""
+    all_of: Sequence[HeaderCondition] = ()
+    any_of: Sequence[HeaderCondition] = ()
+    none_of: Sequence[HeaderCondition] = ()
+
+    def __post_init__(self) -> None:
+        check_text(topic=self.topic, key=self.key)
+        for name in _LISTS:
+            conditions = tuple(several(name, getattr(self, name)))
+            if not all(isinstance(each, HeaderCondition) for each in conditions):
+                raise TypeError(f"{name} is {conditions!r}; give a list of HeaderCondition")
+            object.__setattr__(self, name, conditions)
+
+
+def to_message(binding: Binding) -> pb.Binding:
+    """Raises TypeError."""
+    if not isinstance(binding, Binding):
+        raise TypeError(f"a binding is {binding!r}; give a Binding")
+    message = pb.Binding(topic=binding.topic, filter={"key_pattern": binding.key})
+    for name in _LISTS:
+        for each in getattr(binding, name):
+            bounds = pb.NumberRange(least=each.least, most=each.most)
+            getattr(message.filter, name).add(
+                name=each.name,
+                equals=each.equals,
+                prefix=each.prefix,
+                range=bounds if bounds.ListFields() else None,
+            )
+    if not message.filter.ListFields():
+        message.ClearField("filter")
+    return message
+
+
+def from_message(message: pb.Binding) -> Binding:
+    """The reverse."""
+    lists = {name: [_condition(each) for each in getattr(message.filter, name)] for name in _LISTS}
+    return Binding(message.topic, key=message.filter.key_pattern, **lists)
+
+
+def _condition(message: pb.HeaderCondition) -> HeaderCondition:
+    given = (*message.ListFields(), *message.range.ListFields())
+    return HeaderCondition(**{field.name: value for field, value in given if field.name != "range"})

@@ -1,0 +1,31 @@
+"""The calls of QueueService, tried at one node after the other. Nothing is remembered between them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from google.protobuf.message import Message
+
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import ResponseT
+from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest
+
+QUEUE_SERVICE: Final = "/streamlog.v1.QueueService/"
+COORDINATOR_MS: Final = 5_000
+"""So long a node may wait for a coordinator to be elected."""
+
+
+async def call_queues(
+    metadata: ClusterMetadata, request: Message, response: type[ResponseT]
+) -> ResponseT:
+    """Call the method that takes this request. Raises ClientError.
+
+    A Receive whose answer is lost is repeated; its messages come again after their leases.
+    """
+    return await metadata.call_any(
+        QUEUE_SERVICE + request.DESCRIPTOR.name.removesuffix("Request"),
+        request,
+        response,
+        idempotent=not isinstance(request, DeleteQueueRequest | PurgeQueueRequest),
+        wait_ms=COORDINATOR_MS + getattr(request, "wait_ms", 0),
+    )

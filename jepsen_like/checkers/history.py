@@ -28,12 +28,12 @@ Consumer groups; `group` is in each of these lines, and `member` in what a membe
 | what | invoke | end |
 |---|---|---|
 | `grant` | – | ok: the member is told for the first time that it owns the partition since `grant` (an epoch), at its member epoch `epoch`; `offset`: the position committed by then (left out: none) |
-| `own` | – | ok: the member is told a newer `epoch`, and owns the partition still |
+| `own` | – | ok: the member is told a newer `epoch`, and owns the partition still; also for a grant that tells no position |
 | `done` | – | ok: the member is through with the records of `[offset, end)`, under `grant` |
 | `commit` | `offset`; of a member: `grant` under which it holds the partition, `epoch` that it claims (0: by nobody's membership) | |
 | `reset` | `offset` that an operator sets | ok: `epoch` of the group afterwards |
 | `forget` | – | an operator deletes the position |
-| `committed` | – | ok: `offset` that the coordinator answers (left out: none) |
+| `committed` | of a member: `grant` | ok: `offset` that the coordinator answers (left out: none) |
 | `settle` | `number`: milliseconds that it may take | ok: the partition has an owner that knows it |
 
 A poll of a member has `group`, `member` and `grant` as well.

@@ -50,7 +50,7 @@ def stale_commits(evidence: Evidence) -> list[Violation]:
 
 def _stale_commits(share: Share) -> list[Violation]:
     violations = []
-    grants, resets = _Newest(share.grants), _Newest(_told_resets(share))
+    grants, resets = _Newest(share.told), _Newest(_told_resets(share))
     for write in share.acknowledged:
         commit = write.invoked
         grant, reset = grants.before(commit), resets.before(commit)

@@ -1,7 +1,8 @@
 """What a group committed is kept, and covers nothing that nobody was through with.
 
 A position is read in two ways: somebody asks for it (`committed`), or a member is told it with a
-grant. The first is ordered by the clock, the second by its epoch (see `shares`).
+grant. The first is ordered by the clock, the second by its epoch (see `shares`). What a member asks for
+after a grant comes after that grant, too.
 """
 
 from __future__ import annotations
@@ -40,8 +41,8 @@ def lost_commits(evidence: Evidence) -> list[Violation]:
 
 def _before_read(evidence: Evidence, write: Write, read: Operation) -> bool:
     """The write took effect before the read did."""
-    if read.what == "committed":
-        return write.end_index < evidence.began(read)
+    if read.what == "committed" and write.end_index < evidence.began(read):
+        return True
     if write.by_member:
         return write.invoked.epoch < read.grant
     return 0 < write.reset_epoch <= read.grant

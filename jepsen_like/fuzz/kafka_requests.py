@@ -26,7 +26,6 @@ from streamlog.kafka import service
 from streamlog.kafka.codec import Malformed, Message, encode
 from streamlog.kafka.documentation import message_classes
 from streamlog.kafka.frames import Frame, request_frame
-from streamlog.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.kafka.messages.consumer_protocol_assignment import ConsumerProtocolAssignment
 from streamlog.kafka.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 from streamlog.kafka.messages.metadata import MetadataRequest
@@ -83,15 +82,12 @@ def _check(kinds: list[type[Message]], log: BufferingHandler, rng: Random) -> It
     fill(node)
     admin = node.new_key("admin")
     bystander = _connect(node, admin)
-    keys = {each.api_key for each in _ask(node, bystander, ApiVersionsRequest()).api_keys}
-    offered = {kind.__name__.removesuffix("Request"): kind for kind in kinds if kind.KEY in keys}
+    offered = {kind.__name__.removesuffix("Request"): kind for kind in kinds}
     requests = _Requests(rng, _ask(node, bystander, MetadataRequest(None)).topics)
     log.flush()
     for caller in (node.alice, admin):
         stream = _connect(node, caller)
         for name in (*rng.choice(_MEMBERS), *rng.sample(list(offered), len(offered))):
-            if name not in offered:
-                continue
             data, frame = requests.draw(offered[name])
             logged = len(log.buffer)
             answer = node.exchange(stream, data)
@@ -103,7 +99,7 @@ def _check(kinds: list[type[Message]], log: BufferingHandler, rng: Random) -> It
             elif answer and frame:
                 assert caller == admin or b"record of private" not in answer, frame
                 requests.learn(response_of(frame.body, frame.version, answer))
-            yield "refused" if answer is None else f"{name} accepted"
+            yield f"{name} accepted" if answer else "refused" if answer is None else "held"
             if not answer or name.startswith("Sasl"):
                 stream.cancel()
                 stream = _connect(node, caller)

@@ -420,7 +420,12 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
     if options.kafka:
         address = f"node{number}:{KAFKA_PORT}"
         listener = ListenerConfig("kafka", KAFKA, address, address)
-        config = replace(config, listeners=(listener,), rack=f"rack{number}")
+        config = replace(
+            config,
+            listeners=(listener,),
+            rack=f"rack{number}",
+            groups_consumer_session_timeout_ms=options.session_ms,
+        )
     if options.closed:
         return replace(config, authentication="required", session_lifetime_ms=SESSION_LIFETIME_MS)
     return config

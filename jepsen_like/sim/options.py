@@ -110,6 +110,7 @@ WITNESSED: Final = (
     "refused, no right",
     "Kafka batch retried",
     "Kafka epoch raised",
+    "Kafka read on follower",
     *CHANGES,
 )
 """What faults lead to, as the network and the nodes count it, and changes of access."""
@@ -191,6 +192,8 @@ class SimOptions:
     """Clients log in, and rights and certificates change; see `users`."""
     kafka: bool = False
     """Nodes have a Kafka listener and a rack; every other producer and consumer is Kafka's."""
+    classic_group: str = ""
+    """With `kafka`: its members speak the classic protocol; every other one of the rest, KIP-848."""
     reader_rack: str = ""
     """Of the consumers of both protocols."""
     without: tuple[str, ...] = ()
@@ -199,6 +202,10 @@ class SimOptions:
     """Only so many strikes, the first ones; None: as many as there are."""
     skip: tuple[int, ...] = ()
     """Numbers of strikes, from 0, that do nothing."""
+
+    def speaks_kafka(self, number: int) -> bool:
+        """Of a producer, a consumer or a member."""
+        return self.kafka and number % 2 == 0
 
     def network(self) -> NetworkConditions:
         """The network's conditions."""
@@ -241,9 +248,10 @@ def draw_options(seed: int) -> SimOptions:
     nodes = draw.one("nodes", [1, 3, 3, 4, 4, 5])
     groups = draw.one("groups", [0, 0, 1, 1, 2])
     heartbeat_ms = draw.one("heartbeat", [30, 50, 100])
-    load_ms = draw.one("load", [8_000.0, 12_000.0])
-    records = draw.one("records", [200, 300, 400])
     closed, kafka = seed % 100 in CLOSED, seed % 100 in KAFKA
+    # Conversions and followers cost CPU: with the least load such a seed takes as long as others.
+    load_ms = 8_000.0 if kafka else draw.one("load", [8_000.0, 12_000.0])
+    records = 200 if kafka else draw.one("records", [200, 300, 400])
     faults = _draw_faults(draw, nodes)
     if closed and faults:
         faults += (draw.one("certificate fault", CERTIFICATE_FAULTS),)
@@ -288,6 +296,7 @@ def draw_options(seed: int) -> SimOptions:
         appenders=draw.one("appenders", [0, 0, 0, 0, 0, 2, 3]),
         closed=closed,
         kafka=kafka,
+        classic_group=draw.one("classic group", ["group0", "group1"]) if kafka else "",
         reader_rack=draw.one("rack", ["", "rack1", f"rack{nodes}"]) if kafka else "",
     )
 

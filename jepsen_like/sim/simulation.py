@@ -142,6 +142,7 @@ class Simulation:
             options,
             self.cluster.addresses,
             self.recorder,
+            self.invariants.commit_end,
         )
         self.contention = Contention(self.scheduler, self.fabric, options, self.cluster.addresses)
         self.groups = GroupLoad(

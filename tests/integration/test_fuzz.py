@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from jepsen_like.fuzz.__main__ import TARGETS
+from streamlog.kafka.documentation import message_classes
 
 PLANTED = """
 import os, sys, time
@@ -46,6 +47,8 @@ def test_the_quick_run_finds_nothing(target: str) -> None:
         for outcome in ("accepted", "refused")
     )
     assert 0.05 < accepted / (accepted + refused) < 0.95, done.stdout
+    for kind in message_classes("Request") if target == "kafka-requests" else ():
+        assert f" {kind.__name__.removesuffix('Request')} accepted" in done.stdout
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,13 @@ from tests.integration.test_simulation import SEEDS
 ROOT = Path(__file__).parents[2]
 ONE_OF_EACH = {bug.name: bug for bug in BUGS}
 BY_SEEDS = [bug for bug in BUGS if isinstance(bug.way, BySeeds)]
-IN_CI = [*BY_SEEDS, *{type(bug.way): bug for bug in BUGS}.values()]
-"""Any change of the order of events may hide a bug from its seeds; of the other ways, one each."""
+IN_CI = [
+    *(bug for bug in BY_SEEDS if not bug.name.startswith("kafka-")),
+    ONE_OF_EACH["kafka-retry-stored-twice"],
+    *{type(bug.way): bug for bug in BUGS}.values(),
+]
+"""Any change of the order of events may hide a bug from its seeds; of Kafka's and of the other
+ways, one each."""
 
 
 @pytest.mark.long

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.long, pytest.mark.flaky(reruns=0)]
 SEEDS = 300
 CHUNK = 10
 IN_CI = (0, 10, 20, 30, 40, 70, 80, 100)
-"""First seeds of chunks: with 15 closed clusters, and with the seeds that catch planted bugs."""
+"""First seeds of chunks: with 15 closed clusters, 20 of Kafka, and those that catch planted bugs."""
 SHRINK_S = 30.0
 
 
@@ -70,7 +70,7 @@ def test_no_seed_breaks_a_promise(
         assert not never_struck(total), f"some never took effect: {struck_shown(total)}"
 
 
-@pytest.mark.parametrize("seed", [1, 17, 75])
+@pytest.mark.parametrize("seed", [1, 75, 89])
 def test_a_seed_replays_bit_for_bit(seed: int) -> None:
     """Trace, history, number of events and final time are the same in this process and in
     another one whose strings hash differently."""

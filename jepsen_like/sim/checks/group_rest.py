@@ -7,6 +7,7 @@ from consumer_groups.coordinator.state import Group
 from consumer_groups.types import GroupName, MemberId
 from jepsen_like.sim.clients.group_load import GroupLoad, MemberProcess
 from jepsen_like.sim.cluster import SimCluster
+from jepsen_like.sim.kafka.member import KafkaMember
 from replication.types import NodeId
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.coordinator import GroupCoordinator
@@ -47,23 +48,35 @@ def unsettled(cluster: SimCluster, load: GroupLoad) -> str | None:
         group = coordinator.state.groups.get(GroupName(name))
         if group is None:
             return f"{name} does not exist"
-        missing = _members_differ(group, living) or _not_owned(cluster, group)
+        known, there = sorted(map(str, group.members)), sorted(each.member_id for each in living)
+        if known != there:
+            return f"{name}: members are {known}, living are {there}"
+        if group.protocol_type:
+            missing = _not_shared_out(living, load.options.partitions)
+        else:
+            missing = _members_differ(group, living) or _not_owned(cluster, group)
         if missing:
             return f"{name}: {missing}"
     return None
 
 
+def _not_shared_out(living: list[MemberProcess], count: int) -> str | None:
+    """Of a classic group, whose coordinator knows no owners. Added partitions may be missing."""
+    held = sorted(n for e in living if isinstance(e.member, KafkaMember) for n in e.member.held)
+    return None if held == list(range(max(count, len(held)))) else f"its members hold {held}"
+
+
 def _members_differ(group: Group, living: list[MemberProcess]) -> str | None:
-    known = {str(member_id) for member_id in group.members}
-    there = {each.member_id for each in living}
-    if known != there:
-        return f"members are {sorted(known)}, living are {sorted(there)}"
     for each in living:
         member = group.members[MemberId(each.member_id)]
         if not member.stable:
             return f"{each.member_id} waits for others, or they for it"
-        part = each.process.tap.parts[each.member_id]
         owned = {int(p.partition): int(epoch) for p, epoch in member.owned.items()}
+        if isinstance(each.member, KafkaMember):
+            if each.member.held.keys() != owned.keys():
+                return f"{each.member_id} holds {sorted(each.member.held)}, and owns {owned}"
+            continue
+        part = each.process.tap.parts[each.member_id]
         if (part.epoch, part.held) != (member.epoch, owned) or part.revoking:
             return (
                 f"{each.member_id} was told {part.held} at epoch {part.epoch}, and owns {owned} at"

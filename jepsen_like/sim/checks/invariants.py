@@ -153,6 +153,8 @@ class Invariants:
         self._processes: dict[SimLoop, WatchedProcess] = {}
         self._canons: dict[GroupId, _Canon] = {}
         self._claims: dict[_Key, _Claim] = {}
+        self._ends: dict[tuple[int, int], int] = {}
+        """The highest commit that any replica knew, by topic id and partition."""
         self._led: dict[_Key, Term] = {}
 
     def watch(self, loop: SimLoop, process: WatchedProcess) -> None:
@@ -189,6 +191,10 @@ class Invariants:
             for watch in process.watches.values()
             if watch.group.role is Role.LEADER
         ]
+
+    def commit_end(self, partition: int) -> int:
+        """In the clients' topic, which was made first."""
+        return self._ends[min(self._ends)[0], partition]
 
     def process_dies(self, loop: SimLoop) -> None:
         """Remember what must be there after the restart."""
@@ -274,6 +280,9 @@ class Invariants:
                 watch, f"moved its commit back from {watch.moved_back[0]} to {watch.moved_back[1]}"
             )
         self._check_committed(watch, canon)
+        if (creation := watch.group.creation).kind == "partition":
+            place = creation.topic_id, creation.partition
+            self._ends[place] = max(watch.commit_end, self._ends.get(place, 0))
         applied = watch.process.applied(watch.group_id)
         wrong = None if applied is None else self.machines.wrong(watch.group_id, applied)
         if wrong is not None:

@@ -22,6 +22,9 @@ from jepsen_like.sim.clients.library_member import LibraryMember
 from jepsen_like.sim.clients.raw_member import RawMember
 from jepsen_like.sim.clients.recorder import Recorder
 from jepsen_like.sim.clients.users import credential_of
+from jepsen_like.sim.kafka.classic_member import ClassicMember
+from jepsen_like.sim.kafka.client import KafkaClient
+from jepsen_like.sim.kafka.polling_member import PollingMember
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.fabric import Fabric
@@ -158,14 +161,18 @@ class GroupLoad:
             return
         self._lives += 1
         process = self.process(f"{group}m{number}.{self._lives}", "member", reads=temper.library)
-        member = self._member(process, temper)
+        member = self._member(process, number, temper)
         task = process.loop.create_task(member.run())
         joined = MemberProcess(process, number, temper, member, task)
         self.processes.append(joined)
         task.add_done_callback(lambda _: self._left(joined))
 
-    def _member(self, process: ClientProcess, temper: Temper) -> GroupMember:
+    def _member(self, process: ClientProcess, number: int, temper: Temper) -> GroupMember:
         rng = self.scheduler.random(f"{process.name} load")
+        is_classic = temper.group == self.options.classic_group
+        if is_classic or self.options.speaks_kafka(number):
+            client = KafkaClient(process.network, self.options, "member", rng)
+            return (ClassicMember if is_classic else PollingMember)(temper, client, process.tap)
         if temper.library:
             bootstrap = ",".join(self.addresses)
             return LibraryMember(temper, bootstrap, process.environment, process.tap, rng)

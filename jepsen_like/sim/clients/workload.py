@@ -69,6 +69,7 @@ class Workload:
     options: SimOptions
     addresses: list[str]
     recorder: Recorder
+    commit_end: Callable[[int], int]
     loops: list[SimLoop] = field(default_factory=list)
     defects: list[str] = field(default_factory=list)
     """Answers that only a defect of a node explains."""
@@ -102,7 +103,7 @@ class Workload:
             idempotent = number == 0 or rng.random() < 0.6
             name = f"{'sure' if idempotent else 'plain'}{number}"
             client = self.client(name, "writer")
-            produce = self._produce_by_kafka if self._speaks_kafka(number) else self._produce
+            produce = self._produce_by_kafka if self.options.speaks_kafka(number) else self._produce
             tasks.append(client.loop.create_task(produce(client, idempotent=idempotent)))
         return tasks
 
@@ -111,7 +112,7 @@ class Workload:
         tasks = []
         for number in range(self.options.consumers):
             client = self.client(f"consumer{number}", "reader")
-            consume = self._consume_by_kafka if self._speaks_kafka(number) else self._consume
+            consume = self._consume_by_kafka if self.options.speaks_kafka(number) else self._consume
             tasks.append(client.loop.create_task(consume(client)))
         return tasks
 
@@ -128,9 +129,6 @@ class Workload:
 
     def _bootstrap(self) -> str:
         return ",".join(self.addresses)
-
-    def _speaks_kafka(self, number: int) -> bool:
-        return self.options.kafka and number % 2 == 0
 
     def _kafka(self, client: Client, user: str) -> KafkaClient:
         rng = self.scheduler.random(f"{client.name} kafka")
@@ -311,7 +309,10 @@ class Workload:
         rng = self.scheduler.random(f"{client.name} load")
         pairs = [(TOPIC, number) for number in range(self.options.partitions)]
         consumer = Consumer(
-            self._bootstrap(), below_start="earliest", environment=client.environment
+            self._bootstrap(),
+            below_start="earliest",
+            rack=self.options.reader_rack,
+            environment=client.environment,
         )
         async with consumer:
             consumer.assign(pairs, start="earliest")
@@ -329,9 +330,8 @@ class Workload:
                     await asyncio.sleep(0.1)
                     continue
                 for pair, records in polled.items():
-                    invoked = self.recorder.invoke(client.name, "poll", pair.partition)
                     got = tuple((record.offset, name_of(record.value)) for record in records)
-                    self.recorder.ok(invoked, records=got)
+                    self._polled(client.name, pair.partition, got)
                     positions[pair.partition] = got[-1][0] + 1
                 if rng.random() < 0.05:
                     number = rng.randrange(self.options.partitions)
@@ -341,9 +341,16 @@ class Workload:
                 await asyncio.sleep(0.05 * rng.random())
 
     async def _consume_by_kafka(self, client: Client) -> None:
-        consumer = KafkaConsumer(self._kafka(client, "reader"), self.recorder, self.witnessed)
+        consumer = KafkaConsumer(
+            self._kafka(client, "reader"), self.recorder, self.witnessed, self._polled
+        )
         await consumer.run(lambda: self.working)
         self._reset_from |= consumer.reset_from
+
+    def _polled(self, process: str, number: int, got: tuple[tuple[int, str], ...]) -> None:
+        self.recorder.ok(self.recorder.invoke(process, "poll", number), records=got)
+        if got[-1][0] >= (end := self.commit_end(number)):
+            self.defects.append(f"{process} read {got[-1]} when the commit was at {end}")
 
     def _assigned(self, process: str, number: int, offset: int) -> None:
         invoked = self.recorder.invoke(process, "assign", number)

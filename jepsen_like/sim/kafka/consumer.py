@@ -36,11 +36,17 @@ class _Place:
 class KafkaConsumer:
     """Reads all partitions. It stays with a follower until that fails: real ones do for minutes."""
 
-    def __init__(self, client: KafkaClient, recorder: Recorder, counts: Counter[str]) -> None:
+    def __init__(
+        self,
+        client: KafkaClient,
+        recorder: Recorder,
+        counts: Counter[str],
+        polled: Callable[[str, int, tuple[tuple[int, str], ...]], None],
+    ) -> None:
         self.reset_from: Counter[int] = Counter()
         """By partition: behind the highest offset that it gave up as out of range."""
         rng = client.rng
-        self._client, self._recorder, self._counts = client, recorder, counts
+        self._client, self._recorder, self._counts, self._polled = client, recorder, counts, polled
         self._places = [_Place(number) for number in range(client.options.partitions)]
         self._rack = client.options.reader_rack
         self._version = rng.choice([v for v in FetchRequest.VERSIONS if v >= 11 or not self._rack])
@@ -143,6 +149,6 @@ class KafkaConsumer:
             got = tuple((at, name_of(value)) for at, value in values if at >= place.offset)
             if not got or got[-1][0] >= answer.high_watermark:
                 raise Fatal(f"Fetch from {place.offset} brought {got} with {answer}")
-            self._recorder.happened(client.name, "poll", number, records=got)
+            self._polled(client.name, number, got)
             self._counts["Kafka read on follower"] += place.follower != NO_NODE
             place.offset = got[-1][0] + 1

@@ -71,6 +71,15 @@ def test_a_good_history_has_no_violation() -> None:
     assert again == history
 
 
+def test_a_new_owner_reads_commits_whose_answers_are_late() -> None:
+    """Somebody else, who asks while the commit is under way, need not."""
+    late = GOOD.splitlines()[3]
+    read = '{"process":"b","kind":"ok","what":"committed","op":99,"partition":0,"group":"g"'
+    for more, found in (("", []), (',"grant":4', ["lost_commits"])):
+        history = from_json_lines(GOOD.replace(late, f"{read}{more}}}\n{late}"))
+        assert [each.checker for each in check(history)] == found
+
+
 BAD_HISTORIES: list[tuple[str, Callable[[], list[Operation]], str, tuple[int, ...]]] = [
     (
         "overlapping_ownership",
@@ -101,6 +110,12 @@ BAD_HISTORIES: list[tuple[str, Callable[[], list[Operation]], str, tuple[int, ..
         lambda: both(10, epoch=3, grant=3),
         "under epoch 3 (granted at 3), although b.1 had been told of a grant at 4",
         (10, 14, 15),
+    ),
+    (
+        "stale_commits",
+        lambda: [replace(o, what="own") if o.op == 7 else o for o in edit(8, "fail", kind="ok")],
+        "although b.1 had been told of a grant at 4",
+        (10, 11, 12),
     ),
     ("lost_commits", lambda: edit(5, offset=4), "4 is committed for partition 0", (4, 7)),
     ("lost_commits", lambda: edit(5, offset=-1), "nothing is committed", (4, 7)),

@@ -317,12 +317,16 @@ async def commit(bootstrap: str, upto: int) -> None:
 
 
 def commit_as_kafka(cluster: LocalCluster, upto: int) -> None:
-    """As the member of a classic group."""
-    with confluent_consumer(cluster, "of-kafka") as consumer:
-        consumer.subscribe(["kafka"])
-        until(lambda: consumer.poll(0.1) and consumer.assignment(), "it has the partition")
-        for offset in range(upto - 15, upto + 1):
-            consumer.commit(offsets=[TopicPartition("kafka", 0, offset, "ü")], asynchronous=False)
+    """As the member of a classic group, and as a static one of the new protocol, which stays."""
+    polls = {"group.protocol": "consumer", "group.instance.id": "stays"}
+    for group, settings in (("of-kafka", {}), ("polled", polls)):
+        with confluent_consumer(cluster, group, **settings) as consumer:
+            consumer.subscribe(["kafka"])
+            until(lambda: consumer.poll(0.1) and consumer.assignment(), "it has the partition")
+            for offset in range(upto - 15, upto + 1):
+                consumer.commit(
+                    offsets=[TopicPartition("kafka", 0, offset, "ü")], asynchronous=False
+                )
 
 
 async def make(directory: Path) -> Contents:

@@ -64,7 +64,7 @@ async def native_write(cluster, topic, events, compression="none"):
     return written
 
 
-def confluent_consumer(cluster, group="unused"):
+def confluent_consumer(cluster, group="unused", **settings):
     return confluent_kafka.Consumer(
         {
             "bootstrap.servers": cluster.kafka_bootstrap,
@@ -73,6 +73,7 @@ def confluent_consumer(cluster, group="unused"):
             "enable.partition.eof": True,
             "check.crcs": True,
             "fetch.wait.max.ms": 10,
+            **settings,
         }
     )
 

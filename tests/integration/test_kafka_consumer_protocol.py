@@ -120,3 +120,17 @@ async def test_a_static_member_comes_back_and_its_double_is_refused(group, admin
     group.join(group_instance_id="b")
     await until(lambda: group.poll() and group.errors)
     assert "instance" in group.errors[0]
+
+
+async def test_it_is_refused_beside_a_classic_member_and_goes_on_after_it(group, admin):
+    await admin.create_topic(group.name, partitions=1)
+    await group.write(1)
+    group.join(group_protocol="classic")
+    await group.reads(1)
+    group.join()
+    await until(lambda: group.poll() and group.errors)
+    assert "Inconsistent group protocol" in group.errors[0]
+    group.members.pop(0).close()
+    group.join()
+    await group.write(2)
+    await group.reads(2)

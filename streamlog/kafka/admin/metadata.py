@@ -119,7 +119,9 @@ class _Answer:
         permit = self._request.call.permit
         try:
             if isinstance(wanted, bytes):
-                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, None, wanted)
+                # After a null name, Java's consumer (4.1) never asks for metadata again.
+                name = "" if self._request.software == "apache-kafka-java" else None
+                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, name, wanted)
                 if topic := topic_of(self._view, wanted):
                     permit.require(topic.name)
             else:

@@ -100,7 +100,7 @@ class ClassicMembers:
             self._parts.groups.catalogs.current(),
             self._parts.clock.wall_ms(),
             is_new=not body.member_id or waits.take_pending(name, info.member_id),
-            reason=_printable(body.reason or ""),
+            reason=printable(body.reason or ""),
         )
         if request.version >= 4 and not body.member_id and not info.instance_id:
             check_join(at.state, command)
@@ -110,7 +110,7 @@ class ClassicMembers:
 
     def _member_info(self, request: Request[JoinGroupRequest]) -> MemberInfo:
         body, call = request.body, request.call
-        client_id, instance_id = _printable(call.client_id), body.group_instance_id or ""
+        client_id, instance_id = printable(call.client_id), body.group_instance_id or ""
         unique = self._parts.random.getrandbits(128)
         rebalance_ms = body.rebalance_timeout_ms if request.version else body.session_timeout_ms
         return MemberInfo(
@@ -189,7 +189,7 @@ class ClassicMembers:
         return SyncGroupResponse(0, self._code(request, error))
 
     def _code(self, request: Request[Any], error: StreamlogError) -> ErrorCode:
-        call, group = request.call, _printable(request.body.group_id)
+        call, group = request.call, printable(request.body.group_id)
         if error.reason in _LOGGED and self._log_limit.allows(address_of(call), error.message):
             _LOG.warning(
                 "kafka_member_refused",
@@ -226,5 +226,6 @@ def _joined(
     return answer
 
 
-def _printable(text: str) -> str:
+def printable(text: str) -> str:
+    """What a client said, fit to be stored and logged."""
     return (text if text.isprintable() else ascii(text))[:CLIENT_CHARACTERS_MAX]

@@ -74,7 +74,7 @@ def _member(view: ClusterView, member: state.Member) -> Member:
         client_id=info.client_id,
         client_host=info.client_host,
         subscribed_topic_names=subscription.topics,
-        subscribed_topic_regex=subscription.pattern or None,
+        subscribed_topic_regex=subscription.pattern,
         assignment=_assignment(view, member.owned),
         target_assignment=_assignment(view, member.target),
         member_type=1,  # Not classic.

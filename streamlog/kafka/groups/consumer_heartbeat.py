@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 import re
+from contextlib import suppress
 from dataclasses import replace
 from itertools import groupby
 from typing import Final
@@ -12,7 +14,6 @@ from consumer_groups.coordinator.draft import known_member
 from consumer_groups.coordinator.state import Member
 from consumer_groups.errors import GroupError
 from consumer_groups.limits import (
-    CLIENT_CHARACTERS_MAX,
     REBALANCE_TIMEOUT_MS_MAX,
     REBALANCE_TIMEOUT_MS_MIN,
     TOPICS_PER_SUBSCRIPTION_MAX,
@@ -33,12 +34,14 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from replication.ports import Permit
+from streamlog.access.audit import address_of
 from streamlog.broker.groups.group_codec import heartbeat_interval_ms
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.groups.catalogs import same_topics
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of
+from streamlog.kafka.groups.classic import printable
 from streamlog.kafka.messages.consumer_group_heartbeat import (
     Assignment,
     ConsumerGroupHeartbeatRequest,
@@ -48,6 +51,7 @@ from streamlog.kafka.messages.consumer_group_heartbeat import (
 from streamlog.kafka.topic_ids import topic_id_of, uuid_of
 from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.log_limit import LogLimit
 
 JOIN, LEAVE, AWAY = 0, -1, -2
 """Member epochs."""
@@ -64,10 +68,12 @@ _ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
 """librdkafka sends `(^a.*)|(^b.*)`; a pattern matches whole names anyway."""
 _CODES: Final = {
     Reason.STALE_MEMBER_EPOCH: ErrorCode.FENCED_MEMBER_EPOCH,
-    Reason.INSTANCE_ID_IN_USE: ErrorCode.UNRELEASED_INSTANCE_ID,
     Reason.UNKNOWN_ASSIGNOR: ErrorCode.UNSUPPORTED_ASSIGNOR,
     Reason.INVALID_PATTERN: ErrorCode.INVALID_REGULAR_EXPRESSION,
 }
+_LOGGED: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
+"""They say little without their text, which librdkafka drops."""
+_LOG = logging.getLogger(__name__)
 
 Heartbeat = Request[ConsumerGroupHeartbeatRequest]
 
@@ -77,6 +83,7 @@ class ConsumerHeartbeats:
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
+        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
         self._catalog = TopicCatalog.of(0, ())
         self._matches: dict[str, list[str]] = {}
         """Names in `_catalog`, by pattern."""
@@ -99,10 +106,17 @@ class ConsumerHeartbeats:
             body.group_id, lambda at: work(at, request)
         )
 
-    @staticmethod
-    def refused(_: Heartbeat, error: StreamlogError) -> ConsumerGroupHeartbeatResponse:
+    def refused(self, request: Heartbeat, error: StreamlogError) -> ConsumerGroupHeartbeatResponse:
         """See Api."""
         code = _CODES.get(error.reason) or code_of(error, coordinator=True)
+        if code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN:
+            code = ErrorCode.UNRELEASED_INSTANCE_ID
+        call, reason = request.call, error.message
+        if code in _LOGGED and self._log_limit.allows(address_of(call), reason):
+            group = printable(request.body.group_id)
+            _LOG.warning(
+                "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
+            )
         return ConsumerGroupHeartbeatResponse(error_code=code, error_message=error.message)
 
     async def _leave(
@@ -205,10 +219,12 @@ def _check(body: ConsumerGroupHeartbeatRequest) -> None:
             Reason.INVALID_REQUEST, f"member epoch {body.member_epoch} is below {AWAY}"
         )
     subscribes = body.subscribed_topic_names is not None or body.subscribed_topic_regex is not None
-    if body.member_epoch == JOIN and (body.topic_partitions or not subscribes):
+    may_join = subscribes and body.rebalance_timeout_ms >= 0 and not body.topic_partitions
+    if body.member_epoch == JOIN and not may_join:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            "a member that joins (epoch 0) must own nothing, and name topics or a regex",
+            "a member that joins (epoch 0) must own nothing, name topics or a regex, and give a"
+            " rebalance timeout",
         )
     if body.server_assignor and body.server_assignor not in ASSIGNORS:
         raise StreamlogError(
@@ -222,18 +238,21 @@ def _check(body: ConsumerGroupHeartbeatRequest) -> None:
 async def _member(at: GroupCoordinator, body: ConsumerGroupHeartbeatRequest) -> Member:
     """That a member is unknown may be said only by who provably leads."""
     name, member_id = GroupName(body.group_id), MemberId(body.member_id)
-    try:
+    with suppress(GroupError):
         return known_member(at.state, name, member_id)
-    except GroupError:
-        return await at.read(lambda state: known_member(state, name, member_id))
+    state = await at.read(lambda state: state)
+    group, instance_id = state.groups.get(name), InstanceId(body.instance_id or "")
+    if group is not None and (holder := group.instances.get(instance_id, member_id)) != member_id:
+        raise StreamlogError(
+            Reason.INSTANCE_ID_IN_USE,
+            f"member {holder} has taken over instance id {instance_id}: instance ids must differ",
+        )
+    return known_member(state, name, member_id)
 
 
 def _newcomer(request: Heartbeat) -> MemberInfo:
     body, call = request.body, request.call
-    client_id, host = (
-        (text if text.isprintable() else ascii(text))[:CLIENT_CHARACTERS_MAX]
-        for text in (call.client_id, call.peer)
-    )
+    client_id, host = printable(call.client_id), printable(call.peer)
     instance_id = InstanceId(body.instance_id or "")
     return MemberInfo(MemberId(body.member_id), Subscription(), instance_id, client_id, host)
 

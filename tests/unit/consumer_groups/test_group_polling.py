@@ -116,6 +116,19 @@ def test_a_report_from_before_the_take_over_frees_nothing():
         bench.log.execute(late)
 
 
+def test_a_late_report_changes_nothing():
+    """It would undo a take-over, or pass for one."""
+    bench = GroupBench()
+    client = Client(bench, A)
+    for owned in ((), orders(0, 1, 2, 3)):
+        late = replace(client.step().request(), owned=frozenset(owned))
+        client.beat()
+        before = bench.group
+        bench.log.execute(late)
+        assert bench.group == before
+        bench.reset(positions(orders(0)))
+
+
 def test_what_a_member_was_never_told_needs_no_report():
     bench = GroupBench().settled(B)
     client = Client(bench, A).step()

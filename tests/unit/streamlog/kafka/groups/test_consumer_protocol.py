@@ -19,7 +19,9 @@ class Member:
     def __init__(self, world, member_id, topics="t", token="", version=1, **fields):
         self.world, self.client, self.version = world, world.connect(token), version
         self.member_id, self.epoch, self.told = member_id, 0, []
-        self.beat(**{"subscribed_topic_names": list(topics), **fields})
+        self.beat(
+            **{"subscribed_topic_names": list(topics), "rebalance_timeout_ms": 60_000, **fields}
+        )
 
     def beat(self, **fields):
         fields = {"member_id": self.member_id, "member_epoch": self.epoch, **fields}
@@ -112,6 +114,7 @@ def test_a_static_member_keeps_its_place(world):
         assert b.report() == "t1"
         a = Member(world, successor, instance_id="i")
         assert a.report() == "t0"
+    assert a.beat(member_id="a", instance_id="i") == Code.FENCED_INSTANCE_ID
     assert (b.beat(member_epoch=-2), a.report()) == (0, "t0 t1")
 
 
@@ -168,6 +171,7 @@ def test_bad_requests_are_told_why_and_make_no_group(world, monkeypatch):
     refused(Code.INVALID_REQUEST, "member id", "")
     refused(Code.INVALID_REQUEST, "-3", member_epoch=-3)
     refused(Code.INVALID_REQUEST, "name topics", subscribed_topic_names=None)
+    refused(Code.INVALID_REQUEST, "rebalance timeout", rebalance_timeout_ms=-1)
     refused(Code.INVALID_REQUEST, "own nothing", topic_partitions=[TopicPartitions()])
     refused(Code.INVALID_REQUEST, "comes to 1001", topics=map(str, range(1_001)))
     refused(Code.INVALID_TOPIC_EXCEPTION, "'?'", topics="?")

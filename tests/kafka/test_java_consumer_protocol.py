@@ -58,7 +58,7 @@ async def test_it_follows_a_reset_a_namesake_and_a_native_member(cluster, java, 
             assert shown.split("uniform")[1].split()[:2] == ["Stable", "1"]
             await member.communicate(b"\n")
             assert member.returncode == 0
-            assert (await admin.describe_group(NAME)).members == ()
+            assert (await admin.describe_group(NAME, lag=False)).members == ()
     finally:
         if member.returncode is None:
             member.kill()

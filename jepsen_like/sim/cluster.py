@@ -180,6 +180,11 @@ class SimCluster:
         """Nodes with a process, paused ones too."""
         return [node for node in self.nodes.values() if node.life is not None]
 
+    def topic_id(self, name: str) -> int:
+        """Of a topic that some running node knows."""
+        members = (node.life.node.member for node in self.nodes.values() if node.life is not None)
+        return next(t.topic_id for m in members if m and (t := m.cluster.view.topic(name)))
+
     def start(self, node: SimNode) -> None:
         """A new process; it begins with whatever is on the disk. A retired node stays down."""
         assert node.life is None

@@ -40,7 +40,7 @@ from jepsen_like.sim.clients.contention import Contention, Judgement
 from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_operator import GroupOperator
 from jepsen_like.sim.clients.recorder import Recorder
-from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, Workload
+from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults
 from jepsen_like.sim.faults.nemesis import Nemesis
@@ -120,6 +120,8 @@ class Simulation:
         self.options = options
         self.load_began = 0.0
         """Virtual time."""
+        self.topic_id = 0
+        """Of the clients' topic, once it is created."""
         self.scheduler = Scheduler(options.seed)
         self.trace = Trace(self.scheduler)
         self.fabric = Fabric(self.scheduler, options.network())
@@ -142,7 +144,7 @@ class Simulation:
             options,
             self.cluster.addresses,
             self.recorder,
-            self.invariants.commit_end,
+            lambda number: self.invariants.commit_ends[self.topic_id, number],
         )
         self.contention = Contention(self.scheduler, self.fabric, options, self.cluster.addresses)
         self.groups = GroupLoad(
@@ -178,6 +180,7 @@ class Simulation:
             self._complete("close", self.access.prepare(), ADMIN_PATIENCE_MS / 1000)
             self.access.start()
         self._complete("found", self.workload.create_topic(), 2 * ADMIN_PATIENCE_MS / 1000)
+        self.topic_id = self.cluster.topic_id(TOPIC)
         producers = self.workload.start_producers()
         consumers = self.workload.start_consumers()
         self.contention.start()

@@ -153,7 +153,7 @@ class Invariants:
         self._processes: dict[SimLoop, WatchedProcess] = {}
         self._canons: dict[GroupId, _Canon] = {}
         self._claims: dict[_Key, _Claim] = {}
-        self._ends: dict[tuple[int, int], int] = {}
+        self.commit_ends: dict[tuple[int, int], int] = {}
         """The highest commit that any replica knew, by topic id and partition."""
         self._led: dict[_Key, Term] = {}
 
@@ -191,10 +191,6 @@ class Invariants:
             for watch in process.watches.values()
             if watch.group.role is Role.LEADER
         ]
-
-    def commit_end(self, partition: int) -> int:
-        """In the clients' topic, which was made first."""
-        return self._ends[min(self._ends)[0], partition]
 
     def process_dies(self, loop: SimLoop) -> None:
         """Remember what must be there after the restart."""
@@ -282,7 +278,7 @@ class Invariants:
         self._check_committed(watch, canon)
         if (creation := watch.group.creation).kind == "partition":
             place = creation.topic_id, creation.partition
-            self._ends[place] = max(watch.commit_end, self._ends.get(place, 0))
+            self.commit_ends[place] = max(watch.commit_end, self.commit_ends.get(place, 0))
         applied = watch.process.applied(watch.group_id)
         wrong = None if applied is None else self.machines.wrong(watch.group_id, applied)
         if wrong is not None:

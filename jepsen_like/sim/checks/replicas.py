@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 
+from jepsen_like.sim.clients.group_member import TOPIC
 from jepsen_like.sim.clients.recorder import Recorder
 from jepsen_like.sim.cluster import SimCluster, SimNode
 from jepsen_like.sim.ports.scheduler import Scheduler
@@ -70,7 +71,7 @@ def record_replicas(scheduler: Scheduler, cluster: SimCluster, recorder: Recorde
     nothing was recorded. Some log grew meanwhile (retention moves its start by an entry), and others
     may have been read before; or damage was met, which scrubbing had passed over because its round
     was cut short there."""
-    topic_id = min(_topic_ids(cluster))
+    topic_id = cluster.topic_id(TOPIC)
     found: list[tuple[SimNode, ReplicatedGroup, Offset, tuple[tuple[int, str], ...]]] = []
     for node in cluster.members():
         life = node.life
@@ -90,13 +91,6 @@ def record_replicas(scheduler: Scheduler, cluster: SimCluster, recorder: Recorde
         invoked = recorder.invoke(f"node{node.node_id}", "replica", group.creation.partition)
         recorder.ok(invoked, records=records, node=node.node_id, end=int(end))
     return True
-
-
-def _topic_ids(cluster: SimCluster) -> list[int]:
-    """The clients' topic was made first, so it has the least."""
-    lives = (node.life for node in cluster.members())
-    groups = (group for life in lives if life is not None for group in life.node.groups.values())
-    return [g.creation.topic_id for g in groups if g.creation.kind == "partition"]
 
 
 async def _read_all(group: ReplicatedGroup) -> tuple[tuple[int, str], ...]:

@@ -285,6 +285,17 @@ def test_readers_stay_in_their_rack_when_the_leader_changes(world):
     assert world.served(3) < world.served(2)
 
 
+def test_readers_return_to_their_rack_after_a_failover(world, monkeypatch):
+    world.consume()
+    monkeypatch.setattr(world.partition(2).group, "begin_election", lambda: None)
+    world.cluster.kill(world.node(1), power_cut=False)
+    world.run(4)
+    before = world.served(3)
+    world.write(node=3)
+    world.wait(lambda: world.read == world.written, 1)
+    assert world.served(3) == before
+
+
 def test_a_follower_does_not_tell_of_its_damage(world, monkeypatch):
     damage(world, monkeypatch)
     native, wanted = world.open("Fetch", world.token, node=2), [{"topic_id": world.topic_id}]

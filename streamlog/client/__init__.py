@@ -84,6 +84,8 @@ if TYPE_CHECKING:
     )
     from streamlog.client.queues.admin import QueueDescription, QueueTotals
     from streamlog.client.queues.bindings import Binding, HeaderCondition
+    from streamlog.client.queues.message import Message
+    from streamlog.client.queues.queue import Queue
     from streamlog.client.reading import Reading, ReadingProgress
     from streamlog.client.splits import Split
     from streamlog.model.access.entries import (
@@ -137,6 +139,7 @@ __all__ = [
     "MemberPhase",
     "MembershipRefused",
     "MembershipView",
+    "Message",
     "NewApiKey",
     "NodeCondition",
     "NodeDamage",
@@ -157,6 +160,7 @@ __all__ = [
     "PositionReset",
     "PositionUnknown",
     "Producer",
+    "Queue",
     "QueueDescription",
     "QueueExists",
     "QueueTotals",
@@ -193,6 +197,7 @@ __all__ = [
 
 _LOADED_LATE: Final = (
     "..model.access.entries",
+    ".queues.queue",
     ".groups.worker",
     ".operate.access",
     ".operate.admin",

@@ -24,12 +24,13 @@ from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
+from streamlog.client.queues.queue import Queue
 from streamlog.client.reading import Place, Range, Reading, what_to_read
 from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
 from streamlog.client.transport import Environment
 
-MadeT = TypeVar("MadeT", Producer, Consumer, Admin)
+MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue)
 
 
 class Client:
@@ -66,7 +67,7 @@ class Client:
         }
         """What all that it makes have in common."""
         self._clock = environment.clock
-        self._made: WeakSet[Producer | Consumer | Admin] = WeakSet()
+        self._made: WeakSet[Producer | Consumer | Admin | Queue] = WeakSet()
         self._closed = False
 
     def producer(self, **options: Any) -> Producer:
@@ -76,6 +77,10 @@ class Client:
     def consumer(self, **options: Any) -> Consumer:
         """A consumer, to be entered (`async with`); `options` as of `Consumer`."""
         return self._make(Consumer, options)
+
+    def queue(self, name: str, **options: Any) -> Queue:
+        """A worker's end of the queue with this `name`; `options` as of `Queue`."""
+        return self._make(Queue, {"name": name, **options})
 
     def admin(self) -> Admin:
         """Administration."""

@@ -27,6 +27,7 @@ import sys
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from datetime import datetime
 from functools import partial, wraps
 from itertools import islice
@@ -47,13 +48,15 @@ from streamlog.client.produce import handover
 from streamlog.client.produce import producer as aio_producer
 from streamlog.client.produce.partition_queue import Delivery
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, reusable
+from streamlog.client.queues import queue as aio_queue
+from streamlog.client.queues.message import Message
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = ["Admin", "Client", "Consumer", "Producer", "Reading", "Worker"]
+__all__ = ["Admin", "Client", "Consumer", "Producer", "Queue", "Reading", "Worker"]
 
 CHUNK_RECORDS: Final = 1_000
 """`send_many` hands over so many at a time."""
@@ -88,7 +91,7 @@ def _like(
 
 
 class _Blocking:
-    """What the four have in common: a counterpart, the loop it lives on, and an end."""
+    """What they all have in common: a counterpart, the loop it lives on, and an end."""
 
     def __init_subclass__(cls, aio: type | None = None) -> None:
         """An application's subclass names none."""
@@ -444,6 +447,68 @@ class Producer(_Blocking, aio=aio_producer.Producer):
                 self._worker.close()
 
 
+class Queue(_Blocking, aio=aio_queue.Queue):
+    """As `streamlog.client.Queue`; a context manager, and an iterator over messages."""
+
+    _what = "queue"
+    _aio: aio_queue.Queue
+
+    @_as(aio_queue.Queue)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__()
+        self._aio = self._make(partial(aio_queue.Queue, *args, **kwargs))
+        self._worker.ends_by(self, self._aio.close)
+        self.name = self._aio.name
+
+    ack = _waits(aio_queue.Queue.ack)
+    nack = _waits(aio_queue.Queue.nack)
+    reject = _waits(aio_queue.Queue.reject)
+    release = _waits(aio_queue.Queue.release)
+    extend = _waits(aio_queue.Queue.extend)
+
+    @_like(aio_queue.Queue.receive)
+    def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
+        """As the counterpart's."""
+        return list(map(self._own, self._worker.run(self._aio.receive(*args, **kwargs))))
+
+    def __iter__(self) -> Iterator[Message[bool]]:
+        """Messages one by one, for ever."""
+        while True:
+            yield from self.receive()
+
+    def run(
+        self,
+        handler: Callable[[Message[bool]], object],
+        *,
+        concurrency: int = 16,
+        extend_ms: float = 3_600_000,
+    ) -> None:
+        """As the counterpart's, with `extend_ms`; the `handler` runs in `concurrency` threads. An
+        interrupt waits for the handlers that run, and settles nothing more."""
+        if not callable(handler):
+            raise TypeError(f"handler is {handler!r}; give a function")
+        check_functions(handler=handler)
+        threads = whole_number("concurrency", concurrency, 1, THREADS_MAX)
+
+        @wraps(handler)
+        async def handle(message: Message[Any]) -> None:
+            own = self._own(message)
+            try:
+                await _in_pool(self._worker, pool, handler, own)
+            finally:
+                message.is_settled = own.is_settled
+
+        with ThreadPoolExecutor(threads, "streamlog queue") as pool:
+            self._worker.run(self._aio.run(handle, concurrency=threads, extend_ms=extend_ms))
+
+    def stop(self) -> None:
+        """End `run` as soon as the handlers that run now have returned; from any thread."""
+        self._worker.call_soon(self._aio.stop)
+
+    def _own(self, message: Message[Any]) -> Message[bool]:
+        return replace(message, queue=self)
+
+
 class Reading:
     """As `streamlog.client.Reading`."""
 
@@ -518,6 +583,10 @@ class Client(_Blocking, aio=aio_client.Client):
     def consumer(self, **options: Any) -> Consumer:
         """A consumer; `options` as of `Consumer`."""
         return self._own(Consumer, options)
+
+    def queue(self, name: str, **options: Any) -> Queue:
+        """A worker's end of the queue with this `name`; `options` as of `Queue`."""
+        return self._own(Queue, {"name": name, **options})
 
     def admin(self) -> Admin:
         """Administration."""
@@ -640,23 +709,29 @@ class Worker:
         self._calls.call_soon(self._aio.stop)
 
     async def _handle(self, record: ConsumerRecord) -> None:
-        await self._in_pool(self._handler, record)
+        await _in_pool(self._calls, self._pool, self._handler, record)
 
     async def _judge(self, record: ConsumerRecord, error: Exception) -> Verdict:
         assert callable(self._on_error)
-        return await self._in_pool(self._on_error, record, error)
+        return await _in_pool(self._calls, self._pool, self._on_error, record, error)
 
-    async def _in_pool(self, function: Callable[..., ResultT], *args: object) -> ResultT:
-        """What is to end the program (`sys.exit`) ends `run`, as an interrupt does."""
 
-        def call() -> ResultT | object:
-            try:
-                return call_plain(function, *args)
-            except (SystemExit, KeyboardInterrupt) as error:
-                self._calls.exit_with(error)
-                return EXITS
+async def _in_pool(
+    calls: LoopCalls,
+    pool: ThreadPoolExecutor | None,
+    function: Callable[..., ResultT],
+    *args: object,
+) -> ResultT:
+    """What is to end the program (`sys.exit`) ends `run`, as an interrupt does."""
 
-        result = await asyncio.get_running_loop().run_in_executor(self._pool, call)
-        if result is EXITS:
-            await asyncio.Event().wait()  # `run` is being cancelled, and this with it
-        return cast("ResultT", result)
+    def call() -> ResultT | object:
+        try:
+            return call_plain(function, *args)
+        except (SystemExit, KeyboardInterrupt) as error:
+            calls.exit_with(error)
+            return EXITS
+
+    result = await asyncio.get_running_loop().run_in_executor(pool, call)
+    if result is EXITS:
+        await asyncio.Event().wait()  # `run` is being cancelled, and this with it
+    return cast("ResultT", result)

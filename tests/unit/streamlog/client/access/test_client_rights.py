@@ -121,6 +121,11 @@ async def read_splits(client: Client) -> None:
     assert [record.value async for record in client.read_splits(splits)] == [b"first"]
 
 
+async def settle(client: Client) -> None:
+    (message,) = await client.queue("g").receive()
+    assert await message.ack()
+
+
 OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
     "send": ("Produce Login Handshake InitProducer", lambda c: c.producer().send("orders", b"")),
     "partitions_for": ("GetMetadata", lambda c: c.consumer().partitions_for("orders")),
@@ -129,6 +134,7 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
     "commit": ("CommitOffsets", lambda c: consume(c, group="g")),
     "member": ("Membership FindCoordinator", lambda c: consume(c, group="g", topics=["orders"])),
     "pattern": ("Membership", lambda c: consume(c, group="g", pattern="orders.*")),
+    "queue": ("Receive Settle", settle),
     "worker": ("Membership", work),
 }
 """The call whose rule it has, and others that it must make."""

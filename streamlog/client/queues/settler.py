@@ -1,0 +1,57 @@
+"""Sends settlements, one call at a time: those that come meanwhile share the next."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from itertools import islice
+
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.errors import ClientError, closed, copy_of
+from streamlog.client.queues.calls import call_queues
+from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
+from streamlog.v1 import queue_service_pb2 as pb
+
+Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
+
+
+class Settler:
+    """Of one queue. What was added is sent, also when nobody waits for it any more."""
+
+    def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
+        self._metadata, self._queue = metadata, queue
+        self._waiting: deque[tuple[pb.Settlement, Outcome]] = deque()
+        self.sending: asyncio.Task[None] | None = None
+
+    def add(self, settlement: pb.Settlement) -> Outcome:
+        """Of 1 to SETTLE_RECEIPTS_MAX receipts."""
+        loop = asyncio.get_running_loop()
+        self._waiting.append((settlement, loop.create_future()))
+        self.sending = self.sending or loop.create_task(self._send_all())
+        return self._waiting[-1][1]
+
+    async def _send_all(self) -> None:
+        error: ClientError = closed("queue")
+        try:
+            while self._waiting:
+                await self._send()
+        except ClientError as failure:
+            error = failure
+        finally:
+            self.sending = None
+            while self._waiting:
+                self._tell(copy_of(error))
+
+    async def _send(self) -> None:
+        request, room = pb.SettleRequest(queue=self._queue), SETTLE_RECEIPTS_MAX
+        for settlement, _ in self._waiting:
+            if (room := room - len(settlement.receipts)) < 0:
+                break
+            request.settlements.append(settlement)
+        results = iter((await call_queues(self._metadata, request, pb.SettleResponse)).results)
+        for settlement in request.settlements:
+            self._tell(list(islice(results, len(settlement.receipts))))
+
+    def _tell(self, result: list[pb.SettleResult] | ClientError) -> None:
+        if not (outcome := self._waiting.popleft()[1]).done():
+            outcome.set_result(result)

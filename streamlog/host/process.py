@@ -21,6 +21,10 @@ SWITCH_INTERVAL_SECONDS = 0.0001
 """How long a thread that came back from the disk waits for a busy loop to let it have the
 interpreter. With the default of 5 ms, flushes under load took seconds instead of 0.9 ms."""
 
+HEAP_BLOCK_BYTES = 16 << 20
+"""Once a block of this size was freed, glibc takes smaller ones from its heap, and keeps up to twice
+as much free there (mallopt(3)). Else each large answer is built in fresh pages: twice the CPU."""
+
 CONNECTIONS_MIN = 128
 """Connections that a node must be able to have."""
 OTHER_DESCRIPTORS_MIN = 128
@@ -48,6 +52,7 @@ def run(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
     """Run a coroutine to its end on the fastest loop there is."""
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     shorten_pauses()
+    bytes(HEAP_BLOCK_BYTES)
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
         return runner.run(main())
 

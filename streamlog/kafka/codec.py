@@ -109,6 +109,9 @@ class Reader:
         return self.data[start : self.at]
 
     def varint(self) -> int:
+        if self.at < len(self.data) and (value := self.data[self.at]) < 0x80:
+            self.at += 1
+            return value
         value = 0
         for shift in (0, 7, 14, 21, 28):
             (byte,) = self.take(1)

@@ -22,14 +22,15 @@ from streamlog.model.record_set import ZSTD_MAGIC, MalformedPayload
 RECORDS_BYTES_MAX: Final = 60 * 1024 * 1024
 """Below PAYLOAD_BYTES_MAX by more than a conversion adds to one native batch."""
 BLOCKS_MAX: Final = 16_384
+"""A lower bound on bytes lowers this in proportion."""
 
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_RATIO_MAX: Final = 255
 _XERIAL_HEADER: Final = b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01"
 
 
-def decompress(payload: bytes, codec: int) -> bytes:
-    """The records, at most RECORDS_BYTES_MAX of them. Raises MalformedPayload."""
+def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -> bytes:
+    """The records, at most `bytes_max` of them. Raises MalformedPayload."""
     if codec == CODEC_NONE:
         return payload
     import cramjam
@@ -37,38 +38,38 @@ def decompress(payload: bytes, codec: int) -> bytes:
     readers = {CODEC_GZIP: _gzip, CODEC_SNAPPY: _snappy, CODEC_LZ4: _lz4, CODEC_ZSTD: _zstd}
     _require(codec in readers, f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}")
     try:
-        return readers[codec](payload)
+        return readers[codec](payload, bytes_max)
     except (zlib.error, zstandard.ZstdError, cramjam.DecompressionError) as error:
         raise MalformedPayload(
-            f"the records do not decompress to {RECORDS_BYTES_MAX} bytes or fewer: {error}"
+            f"the records do not decompress to {bytes_max} bytes or fewer: {error}"
         ) from None
 
 
-def _gzip(payload: bytes) -> bytes:
+def _gzip(payload: bytes, bytes_max: int) -> bytes:
     stream = zlib.decompressobj(16 + zlib.MAX_WBITS)
-    plain = stream.decompress(payload, RECORDS_BYTES_MAX + 1)
-    _check_size(len(plain))
+    plain = stream.decompress(payload, bytes_max + 1)
+    _check_size(len(plain), bytes_max)
     _require(stream.eof and not stream.unused_data, "the records are not one whole gzip member")
     return plain
 
 
-def _snappy(payload: bytes) -> bytes:
+def _snappy(payload: bytes, bytes_max: int) -> bytes:
     from cramjam import snappy
 
     blocks = [payload]
     if payload.startswith(_XERIAL_HEADER):
         blocks, at = [], len(_XERIAL_HEADER)
-        for _ in _block_numbers():
+        for _ in _block_numbers(bytes_max):
             start, at = at + 4, at + 4 + int.from_bytes(payload[at : at + 4], "big")
             _require(start < at <= len(payload), "a snappy block is cut short")
             blocks.append(payload[start:at])
             if at == len(payload):
                 break
-    _check_size(sum(map(snappy.decompress_raw_len, blocks)))
+    _check_size(sum(map(snappy.decompress_raw_len, blocks)), bytes_max)
     return b"".join(bytes(snappy.decompress_raw(block)) for block in blocks)
 
 
-def _lz4(payload: bytes) -> bytes:
+def _lz4(payload: bytes, bytes_max: int) -> bytes:
     from cramjam import lz4
 
     _require(payload.startswith(_LZ4_MAGIC) and len(payload) > 6, "the records are no lz4 frame")
@@ -76,25 +77,25 @@ def _lz4(payload: bytes) -> bytes:
     _require(flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary")
     # Flags 0x08, 0x10 and 0x04 add the content's size, a checksum of each block, and one of all.
     at, bound = 15 if flags & 0x08 else 7, 0
-    for _ in _block_numbers():
+    for _ in _block_numbers(bytes_max):
         if not (size := int.from_bytes(payload[at : at + 4], "little") & 0x7FFFFFFF):
             break
         at += size + (8 if flags & 0x10 else 4)
         bound += min(block_bytes_max, size * _LZ4_RATIO_MAX)
     at += 8 if flags & 0x04 else 4
     _require(at == len(payload), "the records are not one whole lz4 frame")
-    plain = bytearray(min(bound, RECORDS_BYTES_MAX))
+    plain = bytearray(min(bound, bytes_max))
     size = lz4.decompress_into(payload, plain)
     return bytes(memoryview(plain)[:size])
 
 
-def _zstd(payload: bytes) -> bytes:
+def _zstd(payload: bytes, bytes_max: int) -> bytes:
     _require(payload.startswith(ZSTD_MAGIC), "the records are no zstd frame")
     frame = zstandard.get_frame_parameters(payload)
     if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
-        _check_size(frame.content_size)
+        _check_size(frame.content_size, bytes_max)
     at, bound = zstandard.frame_header_size(payload), 0
-    for _ in _block_numbers():
+    for _ in _block_numbers(bytes_max):
         # From the lowest bit up: is it the last block, its type (1: one byte, repeated), its size.
         word = int.from_bytes(payload[at : at + 3], "little")
         at += 3 + (1 if word >> 1 & 3 == 1 else word >> 3)
@@ -104,18 +105,19 @@ def _zstd(payload: bytes) -> bytes:
     _require(
         at + 4 * frame.has_checksum == len(payload), "the records are not one whole zstd frame"
     )
-    return zstandard.decompress(payload, max_output_size=min(bound, RECORDS_BYTES_MAX))
+    return zstandard.decompress(payload, max_output_size=min(bound, bytes_max))
 
 
-def _block_numbers() -> Iterator[int]:
-    yield from range(BLOCKS_MAX)
-    raise MalformedPayload(f"the records are compressed in more than {BLOCKS_MAX} blocks")
+def _block_numbers(bytes_max: int) -> Iterator[int]:
+    blocks_max = BLOCKS_MAX * bytes_max // RECORDS_BYTES_MAX
+    yield from range(blocks_max)
+    raise MalformedPayload(f"the records are compressed in more than {blocks_max} blocks")
 
 
-def _check_size(size_bytes: int) -> None:
-    if size_bytes > RECORDS_BYTES_MAX:
+def _check_size(size_bytes: int, bytes_max: int) -> None:
+    if size_bytes > bytes_max:
         raise MalformedPayload(
-            f"the records decompress to more than {RECORDS_BYTES_MAX} bytes: send smaller batches"
+            f"the records decompress to more than {bytes_max} bytes: send smaller batches"
         )
 
 

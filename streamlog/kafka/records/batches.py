@@ -6,6 +6,7 @@ docs/formats.md has the bytes. Invariant: what `validated` lets pass, readers of
 from __future__ import annotations
 
 import struct
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import google_crc32c
@@ -36,6 +37,9 @@ from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024
 """Of uncompressed records, which the compiled codec checks in one call."""
+ON_LOOP_PACKED_BYTES_MAX: Final = 8 * 1024
+ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
+"""Inflating so little costs less than handing it to a thread."""
 
 _CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
 """By Kafka's numbers."""
@@ -126,9 +130,15 @@ async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> B
     """The batch as its topic stores it, each record checked. Raises BATCH_TOO_LARGE, INVALID_BATCH."""
     payload = draft.payload
     check_size(payload, config.max_batch_bytes)
-    is_plain = draft.codec == CODEC_NONE and config.compression_type != "zstd"
-    if is_plain and len(payload) <= ON_LOOP_BYTES_MAX and (deltas := _fast_check(draft, payload)):
-        return _completed(draft, payload, *deltas)
+    if draft.codec == CODEC_NONE:
+        is_quick = config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
+    else:
+        is_quick = config.compression_type != "none" and len(payload) <= ON_LOOP_PACKED_BYTES_MAX
+    if is_quick:
+        with suppress(MalformedPayload):  # Too large, or wrong: the worker finds out.
+            plain = decompress(payload, draft.codec, ON_LOOP_INFLATED_BYTES_MAX)
+            if deltas := _fast_check(draft, plain):
+                return _completed(draft, plain, *deltas)
     return await worker.run(lambda: _validated(draft, config))
 
 

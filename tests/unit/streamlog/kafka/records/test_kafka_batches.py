@@ -1,6 +1,7 @@
 """What is taken of Kafka's producers, how it is stored, and what readers of both protocols get."""
 
 import asyncio
+import random
 import re
 from pathlib import Path
 
@@ -196,9 +197,9 @@ async def test_one_whole_frame_is_taken(compression, pack):
 async def test_decompression_is_bounded(compression, pack, monkeypatch):
     plain = record(Event(bytes(500_000)))
     sent = batch(compression=compression, payload=pack(plain))
-    monkeypatch.setattr(kafka_compression, "RECORDS_BYTES_MAX", len(plain))
+    monkeypatch.setattr(kafka_compression.decompress, "__defaults__", (len(plain),))
     await stored(sent)
-    monkeypatch.setattr(kafka_compression, "RECORDS_BYTES_MAX", len(plain) - 1)
+    monkeypatch.setattr(kafka_compression.decompress, "__defaults__", (len(plain) - 1,))
     with pytest.raises(StreamlogError, match=f"{len(plain) - 1} bytes"):
         await stored(sent)
 
@@ -209,11 +210,22 @@ async def test_blocks_are_bounded():
         await stored(batch(compression="snappy", payload=payload))
 
 
-async def test_only_one_short_call_of_c_runs_on_the_loop():
-    worker = CountingWorker()
-    for sent in (batch(), batch(compression="gzip"), batch(KINDS), batch([Event(bytes(2**20))])):
+@pytest.mark.parametrize(("compression", "pack"), PACKERS)
+async def test_only_short_calls_of_c_run_on_the_loop(compression, pack):
+    def packed(value):
+        return batch(compression=compression, payload=pack(record(Event(value))))
+
+    many_blocks = COMPRESSIONS["snappy"](record(Event(bytes(20))), xerial_blocksize=1)
+    short = [batch(), packed(bytes(60_000))]
+    long = [
+        batch(KINDS),
+        batch([Event(bytes(2**20))]),
+        batch(compression="snappy", payload=many_blocks),
+    ]
+    for sent in (*short, *long, packed(bytes(2**16)), packed(random.Random(1).randbytes(2**13))):
+        worker = CountingWorker()
         await stored(sent, worker=worker, max_batch_bytes=2**21)
-    assert worker.runs == (3 if compiled.codec else 4)
+        assert worker.runs == (0 if sent in short and compiled.codec else 1)
 
 
 async def test_a_batch_is_converted_once_and_remembered_within_a_bound(monkeypatch):

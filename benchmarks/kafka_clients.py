@@ -31,7 +31,7 @@ async def bulk(system: System, amounts: Amounts, client: str, compression: str) 
     settings = BATCHED | {"compression.type": compression, ZSTD_LEVEL[client]: 1}
     async with system.topic(f"{client}-{compression}", PARTITIONS) as topic:
         run = partial(_run, system, amounts, client, topic=topic)
-        sent = await run("produce", records=amounts.events, settings=settings)
+        sent = await run("produce", records=amounts.events // 2, settings=settings)
         await system.settle()
         read = await run("consume", records=sent["records"], settings=WITHOUT_PAUSES[client])
     return sent | {f"read_{key}": value for key, value in counted(read, sent["records"]).items()}

@@ -106,7 +106,8 @@ async def check_as_kafka(cluster: LocalCluster, stored) -> None:
         assert records == stored["topics"][topic]["partitions"][0]["records"]
     with confluent_consumer(cluster, "of-kafka") as consumer:
         (found,) = consumer.committed([TopicPartition("kafka", 0)], WAIT_SECONDS)
-    assert [found.offset, found.metadata] == stored["groups"]["of-kafka"]["kafka/0"]
+    # This client sends a NUL after the metadata, and reads up to it.
+    assert [found.offset, f"{found.metadata}\0"] == stored["groups"]["of-kafka"]["kafka/0"]
 
 
 def verify(directory: Path) -> None:

@@ -32,6 +32,7 @@ COMMANDS: Final = {
     "topic": "topics.commands:TOPIC",
     "produce": "records.produce",
     "consume": "records.consume",
+    "import": "imports.commands:IMPORT",
     "export": "analytics.commands:EXPORT",
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",

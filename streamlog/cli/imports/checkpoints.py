@@ -1,0 +1,174 @@
+"""How far the import of a partition is, and which source offsets became which here.
+
+Checkpoints are JSON records in the partition of the same number of the topic `NAME.kafka-import`.
+A checkpoint's timestamp is its position plus one, so that the time index finds the checkpoint of a
+source offset. A record without a value is a fence: an importer begins with one, and writes all else
+by conditional appends, so that its predecessor writes no further checkpoint.
+"""
+
+from __future__ import annotations
+
+from binascii import crc32
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from pydantic import TypeAdapter, ValidationError
+
+from streamlog.cli.failure import CommandFailed
+from streamlog.client import Client, ConditionFailed, ConsumerRecord, TopicPartition
+from streamlog.client.scan import OffsetRange, Scan
+
+SUFFIX: Final = ".kafka-import"
+SETTINGS: Final = {
+    "retention.ms": "-1",
+    "retention.bytes": "256MiB",
+    "segment.bytes": "16MiB",
+    "max.batch.bytes": "16MiB",
+}
+READ_AHEAD_BYTES: Final = 64 * 1024
+
+Runs = tuple[tuple[int, int], ...]
+"""Source offsets, as ascending half-open ranges."""
+
+
+def runs_of(offsets: Iterable[int]) -> Runs:
+    """Of ascending offsets."""
+    runs: list[tuple[int, int]] = []
+    for offset in offsets:
+        runs.append((runs.pop()[0] if runs and runs[-1][1] == offset else offset, offset + 1))
+    return tuple(runs)
+
+
+def count_from(runs: Runs, offset: int) -> int:
+    """How many are at or after an offset."""
+    return sum(end - max(start, offset) for start, end in runs if end > offset)
+
+
+@dataclass(frozen=True, slots=True)
+class Intent:
+    """A batch that is about to be appended."""
+
+    runs: Runs
+    digest: str
+
+
+@dataclass(frozen=True, slots=True)
+class Checkpoint:
+    """Of one partition."""
+
+    source_identity: str
+    topic_id: int
+    """Of the copy."""
+    position: int
+    """All before this source offset is copied."""
+    end: int = 0
+    """The offset here at which the next append expects the last record to end."""
+    intents: tuple[Intent, ...] = ()
+    """One of them may follow `end`, now or later."""
+    last_runs: Runs = ()
+    """Of the batch that was copied last."""
+    last_end: int = 0
+    """The offset here after that batch."""
+    maps_from: int = 0
+    """The source offset after the batch before it."""
+    foreign_from: int | None = None
+    """The offset here from which on there are records of others."""
+    version: Literal[1] = 1
+
+
+_JSON: Final = TypeAdapter(Checkpoint)
+
+
+def checkpoint_topic(topic: str) -> str:
+    """Its name begins like the topic's, for ACLs by prefix."""
+    if len(topic) > 228:
+        topic = f"{topic[:228]}{crc32(topic.encode()):08x}"
+    return topic + SUFFIX
+
+
+class Destination:
+    """The cluster that is imported into."""
+
+    def __init__(self, client: Client, delivery_timeout_ms: float) -> None:
+        self.client = client
+        self.admin = client.admin()
+        self.producer = client.producer(linger_ms=0, delivery_timeout_ms=delivery_timeout_ms)
+
+    async def offset(self, pair: TopicPartition, position: str | int) -> int:
+        """As `Admin.list_offsets`."""
+        return (await self.admin.list_offsets([pair], position))[pair].offset
+
+    async def read(
+        self, pair: TopicPartition, start: int, end: int
+    ) -> AsyncGenerator[ConsumerRecord, None]:
+        """What is still there of these offsets."""
+        async with self.client.consumer(
+            below_start="earliest", prefetch_bytes=READ_AHEAD_BYTES, response_bytes=READ_AHEAD_BYTES
+        ) as consumer:
+            async for batch in Scan(consumer, [OffsetRange(pair, start, end)]).records():
+                for record in batch.records:
+                    yield record
+
+
+class CheckpointLog:
+    """Of one partition. Its methods raise CommandFailed, ClientError."""
+
+    def __init__(self, here: Destination, pair: TopicPartition) -> None:
+        self._here, self._topic = here, pair.topic
+        self._pair = TopicPartition(checkpoint_topic(pair.topic), pair.partition)
+        self._end = self._checked = 0
+
+    async def last(self) -> Checkpoint | None:
+        """The newest one."""
+        end = await self._here.offset(self._pair, "latest")
+        while end > 0:
+            start = max(0, end - 16)
+            found = [each async for each in self._here.read(self._pair, start, end) if each.value]
+            if found:
+                return self._parsed(found[-1])
+            end = start
+        return None
+
+    async def reaching(self, position: int) -> Checkpoint | None:
+        """The oldest one that is at or beyond a source offset."""
+        at = await self._here.offset(self._pair, position + 1)
+        found = [each async for each in self._here.read(self._pair, at, at + 1)]
+        return self._parsed(found[0]) if found else None
+
+    async def fence(self) -> None:
+        """Become the only writer."""
+        place = await self._here.producer.append_batch(*self._pair, [(None, None, 0)])
+        self._end = place.offset + 1
+
+    async def check_fence(self) -> None:
+        """That no other importer has begun since."""
+        start, end = max(self._end, self._checked), await self._here.offset(self._pair, "latest")
+        async with aclosing(self._here.read(self._pair, start, end)) as records:
+            if start < end and await anext(records, None) is not None:
+                raise self._fenced()
+        self._checked = end
+
+    async def write(self, checkpoint: Checkpoint) -> None:
+        """Unless another importer has begun."""
+        record = (None, _JSON.dump_json(checkpoint), checkpoint.position + 1)
+        try:
+            place = await self._here.producer.append_batch(
+                *self._pair, [record], expected_end_offset=self._end
+            )
+        except ConditionFailed:
+            raise self._fenced() from None
+        self._end = place.offset + 1
+
+    def _fenced(self) -> CommandFailed:
+        return CommandFailed(f"another import of {self._topic} has taken over; this one stops")
+
+    def _parsed(self, record: ConsumerRecord) -> Checkpoint:
+        try:
+            return _JSON.validate_json(record.value)
+        except ValidationError:
+            raise CommandFailed(
+                f"{record.topic}/{record.partition} has no checkpoint of this version at offset"
+                f" {record.offset}; that topic is for the import of {self._topic} alone"
+            ) from None

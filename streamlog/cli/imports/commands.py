@@ -1,0 +1,152 @@
+"""`streamlog import kafka`: its options."""
+
+from __future__ import annotations
+
+import sys
+from functools import lru_cache
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from streamlog.cli.command import Command, Group
+from streamlog.cli.completion import complete_settings
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import REPLICAS_MAX, DryRun, number_option
+from streamlog.cli.output import Output, OutputOption
+from streamlog.cli.remote import run
+from streamlog.cli.target import Target
+from streamlog.cli.topics.change import topic_settings
+from streamlog.model.internal_topics import is_internal
+
+NOTES_REMEMBERED: Final = 20_000
+"""So that each is told once."""
+
+
+def kafka(
+    topics: Annotated[list[str], typer.Argument(metavar="TOPIC...", help="Kafka's topics.")],
+    source: Annotated[
+        str,
+        typer.Option(
+            "--from", metavar="ADDRESSES", help="host:port of Kafka's brokers, separated by commas."
+        ),
+    ],
+    from_config: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="TLS and SASL for Kafka: a properties file of its tools or of kcat.",
+        ),
+    ] = None,
+    groups: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--group", "-g", metavar="GROUP", help="Only this group's offsets; may be repeated."
+        ),
+    ] = None,
+    config: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--config",
+            "--set",
+            "-c",
+            metavar="KEY=VALUE",
+            help="A setting of the topics here, instead of the source's; may be repeated.",
+            autocompletion=complete_settings,
+        ),
+    ] = None,
+    replication_factor: Annotated[
+        int,
+        number_option(
+            "--replication-factor",
+            "-r",
+            low=0,
+            high=REPLICAS_MAX,
+            meaning="Of new topics, 1 to 7; 0: the cluster's default.",
+        ),
+    ] = 0,
+    follow: Annotated[bool, typer.Option(help="Go on when it has caught up, or end.")] = True,
+    finish: Annotated[
+        bool,
+        typer.Option(
+            "--finish",
+            help="Copy the rest, check that the source is at rest, turn retention on, and end.",
+        ),
+    ] = False,
+    skip_deleted: Annotated[
+        bool,
+        typer.Option("--skip-deleted", help="Go on when the source deleted uncopied records."),
+    ] = False,
+    skip_invalid: Annotated[
+        bool, typer.Option("--skip-invalid", help="Leave out records beyond the limits here.")
+    ] = False,
+    allow_mixed: Annotated[
+        bool, typer.Option("--allow-mixed", help="Go on behind records that others wrote here.")
+    ] = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+    *,
+    target: Target,
+) -> None:
+    """Copy topics and their groups' offsets from Kafka.
+
+    It follows the source until you switch with --finish, and changes nothing there. Whatever stops
+    it, the same command goes on, from any machine: each record is copied once. Progress is kept in
+    the topic TOPIC.kafka-import.
+    """
+    from streamlog.cli.imports.properties import security_settings
+    from streamlog.client.connections.cluster_metadata import parse_bootstrap
+    from streamlog.client.extras import require_extra
+
+    for name in filter(is_internal, topics):
+        raise CommandFailed(
+            f"{name} is a cluster's own topic; leave it out: groups come with their topics",
+            EXIT_USAGE,
+        )
+    try:
+        require_extra("kafka", "confluent_kafka")
+        addresses = ",".join(parse_bootstrap(source))
+    except ModuleNotFoundError as error:
+        raise CommandFailed(str(error)) from None
+    except ValueError:
+        raise CommandFailed(f"--from {source!r} is not host:port,host:port", EXIT_USAGE) from None
+    try:
+        security = security_settings(from_config) if from_config else {}
+    except ValueError as error:
+        raise CommandFailed(str(error), EXIT_USAGE) from None
+    from streamlog.cli.imports.partition_copy import Tolerance
+    from streamlog.cli.imports.running import run_import
+
+    @lru_cache(NOTES_REMEMBERED)
+    def note(text: str) -> None:
+        erase_progress = "\r\x1b[K" if sys.stderr.isatty() else ""
+        typer.echo(f"{erase_progress}note: {text}", err=True)
+
+    work = run_import(
+        addresses,
+        security,
+        target,
+        topics=sorted(set(topics)),
+        groups=sorted(set(groups or ())),
+        settings=topic_settings(config or []),
+        replication_factor=replication_factor,
+        tolerance=Tolerance(note, skip_deleted, skip_invalid, allow_mixed),
+        dry_run=dry_run,
+        follow=follow,
+        finish=finish,
+        output=output,
+    )
+    run(work, target)
+
+
+IMPORT = Group(
+    "import",
+    "Copy topics from another system.",
+    Command(
+        "kafka",
+        kafka,
+        "streamlog import kafka --from kafka1:9092 orders payments --dry-run",
+        "streamlog import kafka --from kafka1:9093 --from-config client.properties orders",
+        "streamlog import kafka --from kafka1:9092 orders payments --finish",
+    ),
+)

@@ -1,0 +1,30 @@
+"""Work on many partitions or groups side by side."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Final, TypeVar
+
+AT_ONCE: Final = 64
+
+ItemT = TypeVar("ItemT")
+ResultT = TypeVar("ResultT")
+
+
+async def for_each(
+    items: Iterable[ItemT], work: Callable[[ItemT], Awaitable[ResultT]]
+) -> dict[ItemT, ResultT]:
+    """The results by item. The first error ends the other work, and is raised as it is."""
+    room = asyncio.Semaphore(AT_ONCE)
+
+    async def one(item: ItemT) -> ResultT:
+        async with room:
+            return await work(item)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = {item: group.create_task(one(item)) for item in items}
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    return {item: task.result() for item, task in tasks.items()}

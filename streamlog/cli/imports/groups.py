@@ -1,0 +1,94 @@
+"""Keeps a group's committed offsets here in step with those at the source, until it switches.
+
+The metadata of each commit says what was mapped to what. So a commit that does not say so is the
+group's own.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Final
+
+from streamlog.cli.imports.checkpoints import Destination
+from streamlog.cli.imports.partition_copy import PartitionCopy
+from streamlog.client import ClientError, GroupUnknown, OffsetAndMetadata, TopicPartition
+from streamlog.client.operate.group_views import CommittedOffset
+from streamlog.model.errors import Reason
+
+RENEW_MS: Final = 3_600_000
+"""A commit is repeated after so long, so that it does not expire before the switch."""
+COMMIT_OFFSETS_MAX: Final = 2_000
+"""Their metadata must fit into one request."""
+
+
+class GroupState(StrEnum):
+    """Of a group of the source."""
+
+    MAPPED = "mapped"
+    AHEAD = "ahead of the copy"
+    SWITCHED = "in use here, left alone"
+    INVALID_NAME = "left out: its name is not allowed here"
+
+
+_BY_REASON: Final = {
+    Reason.GROUP_NOT_EMPTY.name: GroupState.SWITCHED,
+    Reason.INVALID_GROUP_NAME.name: GroupState.INVALID_NAME,
+}
+
+
+def _mark(offset: int, source_offset: int | str = "") -> str:
+    """It names the offset here, too: some consumers commit the metadata that they found."""
+    return f"{offset} imported from Kafka's {source_offset}"
+
+
+async def map_group(
+    here: Destination,
+    group: str,
+    committed: Mapping[TopicPartition, int],
+    copies: Mapping[TopicPartition, PartitionCopy],
+) -> GroupState:
+    """Commit here what the group has `committed` at the source. Raises ClientError."""
+    wanted = {pair: min(offset, copies[pair].position) for pair, offset in committed.items()}
+    try:
+        known = await _imported(here, group, copies)
+        if known is None:
+            return GroupState.SWITCHED
+        due = [pair for pair in wanted if not _is_current(known.get(pair), wanted[pair])]
+        for first in range(0, len(due), COMMIT_OFFSETS_MAX):
+            pairs = due[first : first + COMMIT_OFFSETS_MAX]
+            commits: dict[tuple[str, int], OffsetAndMetadata] = {}
+            for pair, start in (await here.admin.list_offsets(pairs, "earliest")).items():
+                # Below the start, a consumer's reset policy might take it to the end.
+                offset = max(start.offset, await copies[pair].mapped(wanted[pair]))
+                commits[pair] = OffsetAndMetadata(offset, _mark(offset, wanted[pair]))
+            async with here.client.consumer(group=group, auto_commit_ms=None) as consumer:
+                if await _imported(here, group, copies) is None:  # mapping took its time
+                    return GroupState.SWITCHED
+                await consumer.commit(commits)
+    except ClientError as error:
+        if error.reason not in _BY_REASON:
+            raise
+        return _BY_REASON[error.reason]
+    return GroupState.MAPPED if wanted == committed else GroupState.AHEAD
+
+
+async def _imported(
+    here: Destination, group: str, pairs: Mapping[TopicPartition, object]
+) -> dict[TopicPartition, CommittedOffset] | None:
+    """The group's offsets here; None when it has committed in one of these partitions itself."""
+    try:
+        known = await here.admin.group_offsets(group)
+    except GroupUnknown:
+        return {}
+    ours = (at.metadata.startswith(_mark(at.offset)) for pair, at in known.items() if pair in pairs)
+    return known if all(ours) else None
+
+
+def _is_current(at: CommittedOffset | None, source_offset: int) -> bool:
+    return (
+        at is not None
+        and at.metadata == _mark(at.offset, source_offset)
+        and time.time() * 1_000 - at.committed_at_ms < RENEW_MS
+    )

@@ -1,0 +1,216 @@
+"""One run of an import: it copies, maps groups, follows the source, and finishes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.imports.checkpoints import Checkpoint, Destination
+from streamlog.cli.imports.concurrency import for_each
+from streamlog.cli.imports.groups import GroupState, map_group
+from streamlog.cli.imports.partition_copy import PartitionCopy, Tolerance
+from streamlog.cli.imports.source import Fetched, Offsets, Source
+from streamlog.cli.imports.topics import TopicPlan, pairs_of, provide_topics, start_over
+from streamlog.cli.places import first_of
+from streamlog.client import TopicPartition
+from streamlog.client.produce.topic_writer import default_partitioner
+from streamlog.model.settings.topic import UNLIMITED, TopicConfig
+
+LOOK_S: Final = 2.0
+"""Between looks at the source's ends and partitions, and at its groups."""
+
+
+class Importer:
+    """Its methods raise CommandFailed, ClientError."""
+
+    def __init__(
+        self,
+        source: Source,
+        here: Destination,
+        plans: Sequence[TopicPlan],
+        groups: Collection[str],
+        tolerance: Tolerance,
+    ) -> None:
+        """`groups`: only these; empty: all."""
+        self._source, self._here, self._chosen_groups = source, here, groups
+        self._plans = {plan.name: plan for plan in plans}
+        self._tolerance, self._note = tolerance, tolerance.note
+        self._ends: Offsets = {}
+        self._looked_s = time.monotonic()
+        self.copies: dict[TopicPartition, PartitionCopy] = {}
+        self.groups: dict[str, GroupState] = {}
+
+    @property
+    def lag(self) -> int:
+        """Source offsets that are not copied, as of the last look."""
+        return sum(max(0, end - self.copies[pair].position) for pair, end in self._ends.items())
+
+    def trouble(self) -> str | None:
+        """Why the lag is out of date, unless it is the source."""
+        stalled = time.monotonic() - self._looked_s > 5 * LOOK_S
+        return "this cluster is slow or down ('streamlog cluster status')" if stalled else None
+
+    async def catch_up(self) -> None:
+        """Copy what the source has now, and map the groups."""
+        await self._look()
+        await self._map_groups()  # one that switches too early finds offsets, and skips nothing
+        ends = self._ends
+        while any(self.copies[pair].position < end for pair, end in ends.items()):
+            await self._copy_some()
+        await self._look()
+        await self._map_groups()
+
+    async def follow(self) -> None:
+        """Until it is cancelled."""
+
+        async def records() -> None:
+            while True:
+                await self._copy_some()
+
+        async def groups() -> None:
+            while True:
+                await asyncio.sleep(LOOK_S)
+                before = self.groups
+                await self._map_groups()
+                for name, state in self.groups.items():
+                    if state not in (before.get(name), GroupState.AHEAD):
+                        self._note(f"group {name!r} is {state}")
+
+        await for_each([records, groups], lambda loop: loop())
+
+    async def finish(self) -> None:
+        """Catch up, see that the source is at rest, and give the topics their settings."""
+        await self._look()
+        ends = await self._source.ends(self.copies, stable=False)
+        await self.catch_up()
+        await asyncio.sleep(LOOK_S)
+        committed = await self.source_groups()
+        reads = await for_each(committed, lambda group: self._source.reads(group, self._plans))
+        await self._map_groups()
+        await self._look()
+        now = await self._source.ends(self.copies, stable=False)
+        for pair, end in now.items():
+            if end < self.copies[pair].position:
+                raise self._truncated(pair)
+        obstacles = {
+            "producers still write to {}; stop them": [
+                pair.topic for pair in now if now[pair] != ends.get(pair)
+            ],
+            "a transaction is open in {}; let it end or time out": [
+                pair.topic for pair in now if now[pair] > self.copies[pair].position
+            ],
+            "consumers of {} still run; stop them, or choose others with --group": [
+                f"group {group!r}" for group in reads if reads[group]
+            ],
+        }
+        for text, names in obstacles.items():
+            if names:
+                why = text.format(first_of(sorted(set(names))))
+                raise CommandFailed(f"not finished: at the source {why}, and --finish again")
+        await self._release()
+
+    async def source_groups(self) -> dict[str, Offsets]:
+        """The groups that have committed in the topics, with these offsets."""
+        names = self._chosen_groups or await self._source.groups()
+        return {
+            group: ours
+            for group, committed in (await for_each(names, self._source.committed)).items()
+            if (ours := {pair: at for pair, at in committed.items() if pair.topic in self._plans})
+        }
+
+    async def _map_groups(self) -> None:
+        groups = await self.source_groups()
+        await for_each(self._plans, self._partition_count)
+
+        async def one(group: str) -> GroupState:
+            committed = {pair: at for pair, at in groups[group].items() if pair in self.copies}
+            return await map_group(self._here, group, committed, self.copies)
+
+        self.groups = await for_each(groups, one)
+
+    async def _copy_some(self) -> None:
+        polled = await self._source.poll()
+        counts = await for_each({pair.topic for pair in polled}, self._partition_count)
+        await for_each(polled, lambda pair: self._copy(pair, polled[pair], counts[pair.topic]))
+        if time.monotonic() - self._looked_s > LOOK_S:
+            await self._look()
+
+    async def _copy(self, pair: TopicPartition, fetched: Fetched, partitions: int) -> None:
+        copy = self.copies[pair]
+        key = fetched.messages[-1].key() if fetched.messages else None
+        if key and default_partitioner(key) % partitions != pair.partition:
+            self._note(
+                f"{pair.topic}: keys are not placed by CRC-32. Kafka's producers go on as before;"
+                " native ones need their partitioner, which in Java is murmur2"
+            )
+        await copy.copy(fetched.messages)
+        copy.advance(fetched.end)
+        if fetched.out_of_range:
+            start = (await self._source.starts([pair]))[pair]
+            if start <= copy.position:
+                raise self._truncated(pair)
+            copy.skip_deleted(start)
+            self._source.assign({pair: start}, again=True)
+
+    def _truncated(self, pair: TopicPartition) -> CommandFailed:
+        return start_over(
+            pair.topic,
+            f"the source's {pair.topic}/{pair.partition} lost records before offset"
+            f" {self.copies[pair].position} that are copied already",
+        )
+
+    async def _partition_count(self, topic: str) -> int:
+        """Asked between reading and writing: librdkafka reads on in a new topic of the name."""
+        now = await self._source.topic(topic)
+        if now.identity != self._plans[topic].origin.identity:
+            raise start_over(topic, f"{topic} is made anew at the source")
+        return now.partitions
+
+    async def _look(self) -> None:
+        await for_each(self._plans, self._look_at)
+        await for_each(self.copies.values(), PartitionCopy.checkpoint)
+        self._ends = await self._source.ends(self.copies)
+        self._looked_s = time.monotonic()
+
+    async def _look_at(self, topic: str) -> None:
+        """Take up the partitions that are new to this run."""
+        plan, pairs = self._plans[topic], pairs_of(topic, await self._partition_count(topic))
+        if pairs[0] in self.copies:
+            await self.copies[pairs[0]].log.check_fence()
+        if new := [pair for pair in pairs if pair not in self.copies]:
+            topic_id = await provide_topics(self._here, plan, len(pairs))
+            starts = await self._source.starts(new)
+
+            async def take_over(pair: TopicPartition) -> PartitionCopy:
+                first = Checkpoint(plan.origin.identity, topic_id, starts[pair])
+                copy = PartitionCopy(self._here, pair, first, self._tolerance)
+                await copy.take_over()
+                return copy
+
+            self.copies.update(await for_each(new, take_over))
+            self._source.assign({pair: self.copies[pair].position for pair in new})
+
+    async def _release(self) -> None:
+        """Segments are cut elsewhere than at the source, so retention may take more here."""
+        admin = self._here.admin
+        names = [name for name, state in self.groups.items() if state != GroupState.INVALID_NAME]
+        groups = (await for_each(names, admin.describe_group)).values()
+        for topic, plan in self._plans.items():
+            settings = dict(plan.settings.final)
+            retention_ms = TopicConfig.from_overrides(settings).retention_ms
+            late = {
+                repr(group.name)
+                for group in groups
+                for at in group.partitions
+                if at.topic == topic and UNLIMITED < retention_ms < (at.lag_seconds or 0) * 1_000
+            }
+            if late and settings["retention.ms"] != plan.settings.meanwhile["retention.ms"]:
+                self._note(
+                    f"{topic}: retention.ms stays off, as it would delete what group"
+                    f" {first_of(sorted(late))} has not read. Later: streamlog topic alter {topic}"
+                    f" --set retention.ms={settings.pop('retention.ms')}"
+                )
+            await admin.alter_topic(topic, config=settings)

@@ -1,0 +1,236 @@
+"""Copies each record of a partition once, and maps source offsets to offsets here.
+
+Invariant: a batch is appended only after a checkpoint names it, and only at that checkpoint's `end`.
+So what follows `end` is nothing, one of the checkpoint's intents, or somebody else's.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from typing import Any, Final, NamedTuple
+
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.imports.checkpoints import (
+    Checkpoint,
+    CheckpointLog,
+    Destination,
+    Intent,
+    count_from,
+    runs_of,
+)
+from streamlog.client import ConditionFailed, RecordRejected, TopicPartition
+from streamlog.client.produce.record_encoder import (
+    check_timestamp,
+    encode_record,
+    headers_fields,
+    timestamp_field,
+)
+
+BATCH_BYTES: Final = 512 * 1024
+"""A larger record is a batch of its own."""
+BATCH_RECORDS: Final = 8_192
+INTENTS_MAX: Final = 8
+"""Importers in a row that stored nothing, and whose append may still arrive."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tolerance:
+    """What the user accepts instead of an error, and how they are told of it."""
+
+    note: Callable[[str], None]
+    skip_deleted: bool = False
+    skip_invalid: bool = False
+    allow_mixed: bool = False
+
+
+class _Record(NamedTuple):
+    offset: int
+    parts: tuple[Any, ...]
+    encoded: bytes
+
+
+def _encoded(key: bytes | None, value: bytes | None, timestamp_ms: int, headers: Any) -> bytes:
+    fields = headers_fields(headers) if headers else b""
+    return encode_record(key, value, timestamp_field(timestamp_ms), fields)
+
+
+class PartitionCopy:
+    """One task writes; `mapped` may be called meanwhile. Raises CommandFailed, ClientError."""
+
+    def __init__(
+        self, here: Destination, pair: TopicPartition, first: Checkpoint, tolerance: Tolerance
+    ) -> None:
+        self._here, self._pair, self._tolerance = here, pair, tolerance
+        self._name = f"{pair.topic}/{pair.partition}"
+        self.log = CheckpointLog(here, pair)
+        self._state = first
+        self._stored: Checkpoint | None = None
+        self.records = self.size_bytes = 0
+        """Copied by this run."""
+
+    @property
+    def position(self) -> int:
+        """The next source offset to read."""
+        return self._state.position
+
+    async def take_over(self) -> None:
+        """Go on where the last importer is, and stop that one."""
+        await self.log.fence()
+        self._stored = await self.log.last()
+        if self._stored and self._stored.source_identity != self._state.source_identity:
+            raise CommandFailed(f"an import of {self._name} from another source has just begun")
+        self._state = self._stored or self._state
+        await self._find_intent()
+        await self.checkpoint()
+
+    async def checkpoint(self) -> None:
+        """Store how far it is."""
+        if self._state != self._stored:
+            await self.log.write(self._state)
+            self._stored = self._state
+
+    async def copy(self, messages: Sequence[Any]) -> None:
+        """Append librdkafka's messages."""
+        batch: list[_Record] = []
+        size_bytes, now_ms = 0, int(time.time() * 1_000)
+        for message in messages:
+            stamp_ms = message.timestamp()[1]
+            try:
+                stamp_ms = now_ms if stamp_ms == -1 else check_timestamp(stamp_ms)
+                parts = (message.key(), message.value(), stamp_ms, message.headers())
+                encoded = _encoded(*parts)
+            except (ValueError, SystemError) as error:  # the latter: a header's name is not UTF-8
+                await self._append(batch)
+                batch, size_bytes = [], 0
+                self._skip_invalid(message.offset(), error.__cause__ or error)
+                continue
+            if size_bytes + len(encoded) > BATCH_BYTES or len(batch) == BATCH_RECORDS:
+                await self._append(batch)
+                batch, size_bytes = [], 0
+            batch.append(_Record(message.offset(), parts, encoded))
+            size_bytes += len(encoded)
+        await self._append(batch)
+
+    def advance(self, position: int) -> None:
+        """There is nothing more to copy before this source offset."""
+        self._state = replace(self._state, position=max(self.position, position))
+
+    def skip_deleted(self, start: int) -> None:
+        """The source's log begins beyond the position."""
+        gone = f"offsets {self.position} to {start - 1} of {self._name}"
+        if not self._tolerance.skip_deleted:
+            raise CommandFailed(
+                f"the source deleted {gone} before they were copied; raise its retention, and go on"
+                " without them with --skip-deleted"
+            )
+        self._tolerance.note(f"skipped {gone}: the source deleted them")
+        self.advance(start)
+
+    async def mapped(self, offset: int) -> int:
+        """Where a group goes on here that stands at this source offset: never beyond a record that
+        it has not read. 0 when the offset is older than the checkpoints that are kept."""
+        state = self._state
+        found = state if offset >= state.maps_from else await self.log.reaching(offset)
+        if found is None or offset < found.maps_from:
+            self._tolerance.note(
+                f"the oldest checkpoints of {self._name} are gone: a group that is so far behind"
+                " reads it from its start"
+            )
+            return 0
+        exact = found.last_end - count_from(found.last_runs, offset)
+        return exact if state.foreign_from is None else min(exact, state.foreign_from)
+
+    async def _append(self, batch: list[_Record]) -> None:
+        while True:
+            position = self.position
+            batch = [each for each in batch if each.offset >= position]
+            if not batch:
+                return
+            content = b"".join(each.encoded for each in batch)
+            intent = Intent(runs_of(each.offset for each in batch), sha256(content).hexdigest())
+            others = tuple(each for each in self._state.intents if each != intent)
+            self._state = replace(self._state, intents=(*others, intent)[-INTENTS_MAX:])
+            await self.checkpoint()
+            try:
+                place = await self._here.producer.append_batch(
+                    *self._pair, [each.parts for each in batch], expected_end_offset=self._state.end
+                )
+            except ConditionFailed as error:
+                await self.log.check_fence()
+                if not await self._find_intent():
+                    self._pass_foreign(int(error.metadata["end_offset"]))
+            except RecordRejected as error:
+                if len(batch) > 1 or "TOO_LARGE" not in error.reason:
+                    raise
+                self._state = replace(self._state, intents=others)
+                self._skip_invalid(batch[0].offset, error)
+            else:
+                self._copied(intent, place.offset + len(batch))
+                self.records += len(batch)
+                self.size_bytes += len(content)
+
+    async def _find_intent(self) -> bool:
+        """Whether one was stored; it counts as copied then."""
+        intents = {each.digest: each for each in self._state.intents}
+        if not intents:
+            return False
+        left = max(count_from(each.runs, 0) for each in intents.values())
+        digest, found = sha256(), None
+        end = await self._here.offset(self._pair, "latest")
+        async with aclosing(self._here.read(self._pair, self._state.end, end)) as records:
+            while left and (record := await anext(records, None)):
+                left -= 1
+                digest.update(
+                    _encoded(record.key, record.value, record.timestamp_ms, record.headers)
+                )
+                # One intent may be the beginning of another: the longest counts.
+                if intent := intents.get(digest.hexdigest()):
+                    found = intent, record.offset + 1
+        if found:
+            self._copied(*found)
+        return found is not None
+
+    def _copied(self, intent: Intent, end: int) -> None:
+        before = self._state.last_runs
+        self._state = replace(
+            self._state,
+            end=end,
+            intents=(),
+            last_runs=intent.runs,
+            last_end=end,
+            maps_from=before[-1][1] if before else 0,
+        )
+        self.advance(intent.runs[-1][1])
+
+    def _pass_foreign(self, end: int) -> None:
+        state = self._state
+        if end < state.end:
+            raise CommandFailed(
+                f"{self._name} ends at {end} here, but was copied up to {state.end}: it lost records,"
+                " as by a forced recovery. Delete the topic here, and import it again"
+            )
+        if not self._tolerance.allow_mixed:
+            raise CommandFailed(
+                f"somebody else wrote to {self._name} here, from offset {state.end} on, and the"
+                " source has more. --allow-mixed appends it behind those records, out of order"
+            )
+        first = state.end if state.foreign_from is None else state.foreign_from
+        self._tolerance.note(
+            f"{self._name} is mixed with others' records from offset {first} on; no group is moved"
+            " beyond that"
+        )
+        self._state = replace(state, end=end, intents=(), foreign_from=first)
+
+    def _skip_invalid(self, offset: int, error: BaseException) -> None:
+        which = f"offset {offset} of {self._name}"
+        if not self._tolerance.skip_invalid:
+            raise CommandFailed(
+                f"the record at {which} can not be stored here ({error}); --skip-invalid leaves"
+                " out such records, and names each"
+            )
+        self._tolerance.note(f"skipped {which}: {error}")
+        self.advance(offset + 1)

@@ -1,0 +1,90 @@
+"""TLS and SASL settings for librdkafka, from a properties file of kcat or of Kafka's Java tools.
+
+Nothing else is taken from it: an application's `group.id` or `isolation.level` would do harm.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+from streamlog.client.connections.credential_files import read_file
+
+OPTION: Final = "--from-config"
+_TAKEN: Final = ("security.protocol", "ssl.", "sasl.", "enable.ssl.", "client.id", "client.rack")
+_JAVA_ONLY: Final = re.compile(r"ssl\.(protocol|enabled\.protocols|truststore\..*)|.*\.type")
+_RENAMED: Final = {
+    "ssl.truststore.location": "ssl.ca.location",
+    "ssl.truststore.certificates": "ssl.ca.pem",
+    "ssl.keystore.certificate.chain": "ssl.certificate.pem",
+    "ssl.keystore.key": "ssl.key.pem",
+}
+_SECRET: Final = re.compile(r"password|secret|passphrase|key\.pem")
+_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t"}
+_JKS_MAGIC: Final = b"\xfe\xed\xfe\xed"
+
+
+def security_settings(path: Path) -> dict[str, str]:
+    """Raises ValueError, which shows no secret."""
+    given = _parsed(read_file(OPTION, path).decode(errors="replace"))
+    taken = {_RENAMED.get(key, key): given[key] for key in given if key.startswith(_TAKEN)}
+    if jaas := taken.pop("sasl.jaas.config", ""):
+        taken |= _login(jaas)
+    if taken.get("ssl.endpoint.identification.algorithm") == "":
+        taken["ssl.endpoint.identification.algorithm"] = "none"
+    store = given.get("ssl.truststore.location")
+    if store and b"-----BEGIN" not in read_file("ssl.truststore.location", Path(store)):
+        raise ValueError(
+            f"ssl.truststore.location {store} is not PEM; name the file that this makes:"
+            f" keytool -list -rfc -keystore {store} > ca.pem"
+        )
+    if store := given.get("ssl.keystore.location"):
+        content = read_file("ssl.keystore.location", Path(store))
+        if content.startswith(_JKS_MAGIC):
+            raise ValueError(
+                f"ssl.keystore.location {store} is neither PEM nor PKCS12; name the file that this"
+                f" makes: keytool -importkeystore -srckeystore {store} -destkeystore client.p12"
+            )
+        if b"-----BEGIN" in content:
+            del taken["ssl.keystore.location"]
+            taken["ssl.certificate.location"] = taken["ssl.key.location"] = store
+    settings = {
+        key: _pem(value) if key.endswith(".pem") else value
+        for key, value in taken.items()
+        if not _JAVA_ONLY.fullmatch(key)
+    }
+    if any(map(_SECRET.search, settings)):
+        read_file(OPTION, path, secret=True)
+    return settings
+
+
+def _parsed(text: str) -> dict[str, str]:
+    text = re.sub(r"(?m)^[ \t]*[#!].*|\r", "", text)
+    text = re.sub(r"(\\\\)|\\\n[ \t]*", r"\1", text)  # lines that go on
+    pairs = re.findall(r"(?m)^[ \t]*([\w.]+)[ \t]*[=:]?(.*)", text)
+    return {key: _unescaped(value.strip()) for key, value in pairs}
+
+
+def _unescaped(text: str) -> str:
+    return re.sub(
+        r"\\(?:u([0-9a-fA-F]{4})|(.))",
+        lambda found: chr(int(found[1], 16)) if found[1] else _ESCAPES.get(found[2], found[2]),
+        text,
+    )
+
+
+def _pem(text: str) -> str:
+    """Java takes PEM in one line, OpenSSL does not."""
+    return "\n".join(re.findall(r"-----[A-Z0-9 ]+-----|[\w+/=]{1,64}", text)) + "\n"
+
+
+def _login(jaas: str) -> dict[str, str]:
+    found = re.findall(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|.)*?)\2|([^\s;]+))""", jaas)
+    options = {name: _unescaped(quoted) or bare for name, _, quoted, bare in found}
+    if not {"username", "password"} <= options.keys():
+        raise ValueError(
+            f"sasl.jaas.config of {OPTION} has no username and password; for other logins give"
+            " librdkafka's settings instead, as sasl.oauthbearer.method=oidc"
+        )
+    return {"sasl.username": options["username"], "sasl.password": options["password"]}

@@ -1,0 +1,77 @@
+"""The settings of an imported topic: while it is copied, and afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.kafka_topic import KEYS, from_kafka
+from streamlog.model.settings.topic import BATCH_BYTES_MAX, YEAR_MS, TopicConfig
+
+_KEEP_ALL: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
+"""Not "unlimited", so that a later run tells them from what a user has set."""
+_TAKE_ALL: Final = {
+    "max.batch.bytes": str(BATCH_BYTES_MAX),
+    "message.timestamp.type": "create",
+    "message.timestamp.before.max.ms": "-1",
+    "message.timestamp.after.max.ms": "-1",
+}
+_HELD: Final = _KEEP_ALL | _TAKE_ALL
+_TUNING: Final = ("segment.", "compression.")
+"""Where the source has Kafka's defaults, ours apply."""
+
+
+@dataclass(frozen=True, slots=True)
+class Carried:
+    """Settings by our keys."""
+
+    meanwhile: dict[str, str]
+    final: dict[str, str]
+    notes: list[str]
+    """Of what differs from the source."""
+
+
+def carried(
+    values: Mapping[str, str],
+    changed: Collection[str],
+    given: Mapping[str, str],
+    own: Mapping[str, str],
+    replication_factor: int,
+) -> Carried:
+    """Args:
+    values: in force at the source, by Kafka's names.
+    changed: those of them that are not Kafka's defaults.
+    given: on the command line; they go before all others.
+    own: what the topic has set here; they go before the source's.
+    replication_factor: here.
+    """
+    final = {key: TopicConfig().value_text(key) for key in _HELD}
+    # What can not be carried of these must not become stricter.
+    final |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
+    refused = []
+    for name, text in sorted(values.items()):
+        if name in changed or (name in KEYS and not name.startswith(_TUNING)):
+            try:
+                final |= from_kafka({name: text}, replication_factor)
+            except StreamlogError:
+                refused.append(f"{name}={text}")
+    notes = [f"not carried: {' '.join(refused)}"] if refused else []
+    policy = values.get("cleanup.policy", "delete")
+    endless = []
+    if policy != "delete":
+        endless = ["retention.bytes"] if "delete" in policy else list(_KEEP_ALL)
+        final |= dict.fromkeys(endless, "-1")
+        notes.append(f"it is not compacted here, so it needs unlimited {' and '.join(endless)}")
+    kept = {
+        key: text
+        for key, text in own.items()
+        if text != _HELD.get(key) and key not in {*endless, *given}
+    }
+    if differing := [f"{key}={text}" for key, text in kept.items() if final.get(key, text) != text]:
+        notes.append(f"kept as it is set here: {' '.join(differing)}")
+    chosen = {**kept, **given}
+    if not _KEEP_ALL.keys() <= {*chosen, *endless}:
+        notes.append("the source's retention applies from --finish on")
+    return Carried(final | _KEEP_ALL | chosen | _TAKE_ALL, final | chosen, notes)

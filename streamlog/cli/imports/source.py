@@ -1,0 +1,244 @@
+"""The Kafka cluster that is imported, through librdkafka. It joins no group and commits nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+import confluent_kafka as kafka
+from confluent_kafka import KafkaError, KafkaException, admin
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.imports.properties import OPTION
+from streamlog.cli.names import nearest
+from streamlog.client import TopicPartition
+
+kafka_admin: Any = admin  # its annotations lack half of its public names
+
+TIMEOUT_S: Final = 15
+PAUSE_S: Final = 0.2
+"""Of a poll, and before a call is repeated."""
+POLL_BYTES_MAX: Final = 16 * 1024 * 1024
+_PASSING: Final = frozenset(
+    {
+        *("_TIMED_OUT", "_TIMED_OUT_QUEUE", "_TRANSPORT", "_RESOLVE", "_ALL_BROKERS_DOWN"),
+        *("_WAIT_COORD", "_DESTROY_BROKER", "_UNKNOWN_PARTITION", "REQUEST_TIMED_OUT"),
+        *("LEADER_NOT_AVAILABLE", "NOT_LEADER_FOR_PARTITION", "OFFSET_NOT_AVAILABLE"),
+        *("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR"),
+    }
+)
+_CONSUMER: Final = {
+    "group.id": "streamlog-import",  # librdkafka wants one
+    "enable.auto.commit": False,
+    "isolation.level": "read_committed",
+    "auto.offset.reset": "error",
+    "enable.partition.eof": True,
+    "check.crcs": True,
+    "fetch.queue.backoff.ms": 10,
+}
+
+Offsets = dict[TopicPartition, int]
+
+
+class SourceTopic(NamedTuple):
+    """A topic of the source."""
+
+    identity: str
+    """Another one when it is made anew; before Kafka 2.8 that of the cluster alone."""
+    partitions: int
+
+
+@dataclass(slots=True)
+class Fetched:
+    """What a poll brought of one partition."""
+
+    messages: list[Any] = field(default_factory=list)
+    end: int = 0
+    """All before this offset was delivered; 0: the poll did not reach the end."""
+    out_of_range: bool = False
+    """Nothing more comes until the partition is assigned again."""
+
+
+class Source:
+    """Its methods raise CommandFailed. Once connected, they wait for a cluster that is down."""
+
+    def __init__(self, addresses: str, security: Mapping[str, str]) -> None:
+        self.addresses = addresses
+        self.cluster_id = ""
+        self._last_error: KafkaError | None = None
+        self._calls: list[tuple[float, str]] = []
+        settings: dict[str, Any] = {
+            "client.id": "streamlog-import",
+            **security,
+            "bootstrap.servers": addresses,
+            "allow.auto.create.topics": False,
+            "log_level": 0,
+        }
+        try:
+            self._admin = kafka_admin.AdminClient(settings | {"error_cb": self._on_error})
+            self._consumer = kafka.Consumer(settings | _CONSUMER)
+        except KafkaException as error:
+            raise CommandFailed(f"{OPTION}: {error.args[0].str()}", EXIT_USAGE) from None
+        self._thread = ThreadPoolExecutor(1)
+
+    def close(self) -> None:
+        """After the poll that may be under way."""
+        self._thread.shutdown()
+        self._consumer.close()
+
+    def trouble(self) -> str | None:
+        """What it has been waiting for."""
+        if self._calls and time.monotonic() - self._calls[0][0] > 1:
+            return f"Kafka at {self.addresses} does not tell {self._calls[0][1]}"
+        return None
+
+    async def connect(self) -> None:
+        """A refused login or certificate is told at once."""
+        asked = self._admin.describe_cluster(request_timeout=TIMEOUT_S)
+        while not asked.done():
+            self._admin.poll(0)
+            if self._last_error and self._last_error.name() in {"_AUTHENTICATION", "_SSL"}:
+                break
+            await asyncio.sleep(0.02)
+        if not asked.done() or asked.exception():
+            why = self._last_error.str() if self._last_error else f"no answer in {TIMEOUT_S} s"
+            raise CommandFailed(
+                f"no connection to Kafka at {self.addresses} ({why}); check --from, and TLS and"
+                f" SASL in the file of {OPTION}"
+            )
+        self.cluster_id = asked.result().cluster_id
+
+    async def topic(self, name: str) -> SourceTopic:
+        """As it is now."""
+        asked = kafka.TopicCollection([name])
+        (told,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, asked)
+        return SourceTopic(f"{self.cluster_id}/{told.topic_id}", len(told.partitions))
+
+    async def check_names(self, names: Collection[str]) -> None:
+        """That these topics are there."""
+        (told,) = await self._ask(
+            "its topics",
+            lambda request_timeout: self._thread.submit(
+                self._admin.list_topics, timeout=request_timeout
+            ),
+        )
+        for name in names:
+            if name not in told.topics:
+                near = " or ".join(map(repr, nearest(name, list(told.topics))))
+                raise CommandFailed(
+                    f"Kafka at {self.addresses} has no topic {name!r} that this user may see"
+                    + (f"; did you mean {near}?" if near else "")
+                )
+
+    async def settings(self, name: str) -> tuple[dict[str, str], set[str]]:
+        """All that are in force for a topic, and the names of those that somebody has set."""
+        asked = [kafka_admin.ConfigResource("topic", name)]
+        (told,) = await self._ask(f"the settings of {name!r}", self._admin.describe_configs, asked)
+        values = {key: entry.value for key, entry in told.items() if entry.value is not None}
+        return values, {key for key in values if not told[key].is_default}
+
+    async def starts(self, pairs: Collection[TopicPartition]) -> Offsets:
+        """Where the logs begin."""
+        return await self._offsets(pairs, kafka_admin.OffsetSpec.earliest(), stable=False)
+
+    async def ends(self, pairs: Collection[TopicPartition], *, stable: bool = True) -> Offsets:
+        """`stable`: where the first open transaction begins, if there is one."""
+        return await self._offsets(pairs, kafka_admin.OffsetSpec.latest(), stable=stable)
+
+    async def _offsets(
+        self, pairs: Collection[TopicPartition], spec: Any, *, stable: bool
+    ) -> Offsets:
+        asked = {kafka.TopicPartition(*pair): spec for pair in pairs}
+        level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
+        told = await self._ask("offsets", self._admin.list_offsets, asked, isolation_level=level)
+        return {pair: each.offset for pair, each in zip(pairs, told, strict=True)}
+
+    async def groups(self) -> list[str]:
+        """Those that the user may see."""
+        (told,) = await self._ask("its groups", self._admin.list_consumer_groups)
+        return sorted({group.group_id for group in told.valid})
+
+    async def committed(self, group: str) -> Offsets:
+        """In all topics."""
+        asked = [kafka.ConsumerGroupTopicPartitions(group)]
+        call = self._admin.list_consumer_group_offsets
+        (told,) = await self._ask(f"the offsets of group {group!r}", call, asked)
+        return {_pair(each): each.offset for each in told.topic_partitions if each.offset >= 0}
+
+    async def reads(self, group: str, topics: Collection[str]) -> bool:
+        """Members of the group read one of the topics, or may after the rebalance they are in."""
+        (told,) = await self._ask(f"group {group!r}", self._admin.describe_consumer_groups, [group])
+        read = {at.topic for each in told.members for at in each.assignment.topic_partitions}
+        return not read.isdisjoint(topics) if read else bool(told.members)
+
+    def assign(self, offsets: Offsets, *, again: bool = False) -> None:
+        """Read these partitions, too."""
+        wanted = [kafka.TopicPartition(*pair, offset) for pair, offset in offsets.items()]
+        if again:
+            self._consumer.incremental_unassign(wanted)
+        self._consumer.incremental_assign(wanted)
+
+    async def poll(self) -> dict[TopicPartition, Fetched]:
+        """What comes within a moment."""
+        return await asyncio.wrap_future(self._thread.submit(self._poll))
+
+    def _poll(self) -> dict[TopicPartition, Fetched]:
+        found: dict[tuple[str, int], Fetched] = defaultdict(Fetched)
+        deadline_s, size_bytes = time.monotonic() + PAUSE_S, 0
+        while size_bytes < POLL_BYTES_MAX and (left_s := deadline_s - time.monotonic()) > 0:
+            message: Any = self._consumer.poll(left_s)
+            if message is None:
+                break
+            pair, error = (message.topic(), message.partition()), message.error()
+            if error is None:
+                found[pair].messages.append(message)
+                size_bytes += len(message)
+            elif error.name() == "_PARTITION_EOF":
+                found[pair].end = message.offset()
+            elif error.name() == "_AUTO_OFFSET_RESET":
+                found[pair].out_of_range = True
+            elif error.name() not in {*_PASSING, "GROUP_AUTHORIZATION_FAILED"}:
+                raise self._failure(f"the records of {pair[0]!r}", error)
+        return {TopicPartition(*pair): fetched for pair, fetched in found.items()}
+
+    async def _ask(
+        self, what: str, call: Callable[..., Any], *arguments: Any, **options: Any
+    ) -> list[Any]:
+        """The results of an administrator's call, which gives one future or a dict of them."""
+        self._calls.append(entry := (time.monotonic(), what))
+        try:
+            while True:
+                self._admin.poll(0)  # else its errors pile up
+                asked = call(*arguments, request_timeout=TIMEOUT_S, **options)
+                futures = [asked] if isinstance(asked, Future) else asked.values()
+                try:
+                    results = await asyncio.gather(*map(asyncio.wrap_future, futures))
+                    # A list of groups comes also when some brokers did not answer.
+                    for partial in getattr(results[0], "errors", None) or ():
+                        raise KafkaException(partial)
+                    return results
+                except KafkaException as error:
+                    if error.args[0].name() not in _PASSING:
+                        raise self._failure(what, error.args[0]) from None
+                await asyncio.sleep(PAUSE_S)
+        finally:
+            self._calls.remove(entry)
+
+    def _failure(self, what: str, error: KafkaError) -> CommandFailed:
+        message = f"Kafka at {self.addresses} does not give {what}: {error.str()}"
+        if "AUTHORIZATION" in error.name():
+            message += "; the user needs Read and DescribeConfigs on topics, Describe on groups"
+        return CommandFailed(message)
+
+    def _on_error(self, error: KafkaError) -> None:
+        if error.name() != "_ALL_BROKERS_DOWN":
+            self._last_error = error
+
+
+def _pair(partition: Any) -> TopicPartition:
+    return TopicPartition(partition.topic, partition.partition)

@@ -1,0 +1,121 @@
+"""What the import of a topic is going to do, and the two topics that it needs here."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.imports import checkpoints
+from streamlog.cli.imports.checkpoints import CheckpointLog, Destination, checkpoint_topic
+from streamlog.cli.imports.concurrency import for_each
+from streamlog.cli.imports.settings import Carried, carried
+from streamlog.cli.imports.source import PAUSE_S, Source, SourceTopic
+from streamlog.client import TopicExists, TopicPartition, TopicUnknown
+from streamlog.client.operate.admin import TopicDescription
+
+
+@dataclass(frozen=True, slots=True)
+class TopicPlan:
+    """Of one topic."""
+
+    name: str
+    origin: SourceTopic
+    settings: Carried
+    replication_factor: int
+    resumes: bool
+    lag: int
+    """Source offsets that are left."""
+
+
+def pairs_of(topic: str, partitions: int) -> list[TopicPartition]:
+    """All of a topic."""
+    return [TopicPartition(topic, number) for number in range(partitions)]
+
+
+def start_over(topic: str, why: str) -> CommandFailed:
+    """For an import that can not go on."""
+    both = f"{topic} {checkpoint_topic(topic)}"
+    return CommandFailed(f"{why}; to import it anew: streamlog topic delete {both}")
+
+
+async def plan_topic(
+    source: Source, here: Destination, name: str, given: Mapping[str, str], replication_factor: int
+) -> TopicPlan:
+    """Check all that can be known before anything is changed. Raises CommandFailed, ClientError."""
+    origin = await source.topic(name)
+    copy, log = await _described(here, name), await _described(here, checkpoint_topic(name))
+    logged = pairs_of(name, len(log.partitions) if log else 0)
+    found = await for_each(logged, lambda pair: CheckpointLog(here, pair).last())
+    last = {pair: checkpoint for pair, checkpoint in found.items() if checkpoint}
+    for checkpoint in last.values():
+        if copy is None or checkpoint.topic_id != copy.topic_id:
+            raise CommandFailed(
+                f"{name} was deleted here since its import began; to import it anew:"
+                f" streamlog topic delete {checkpoint_topic(name)}"
+            )
+        if checkpoint.source_identity != origin.identity:
+            raise start_over(
+                name, f"{name} was imported from another cluster, or is made anew at the source"
+            )
+    if copy is None:
+        copy = await here.admin.create_topic(
+            name,
+            partitions=origin.partitions,
+            replication_factor=replication_factor,
+            config=given,
+            validate_only=True,
+        )
+    elif not last:
+        await _check_unused(here, copy, origin)
+    replication_factor = len(copy.partitions[0].replica_node_ids)
+    own = {each.key: each.value for each in copy.config if each.overridden}
+    settings = carried(*await source.settings(name), given, own, replication_factor)
+    pairs = pairs_of(name, origin.partitions)
+    positions = await source.starts(pairs) | {pair: at.position for pair, at in last.items()}
+    lag = sum(max(0, end - positions[pair]) for pair, end in (await source.ends(pairs)).items())
+    return TopicPlan(name, origin, settings, replication_factor, bool(last), lag)
+
+
+async def provide_topics(here: Destination, plan: TopicPlan, partitions: int) -> int:
+    """Have the copy and its checkpoints' topic with so many partitions; returns the copy's id."""
+    wanted = {plan.name: plan.settings.meanwhile, checkpoint_topic(plan.name): checkpoints.SETTINGS}
+    for name, settings in wanted.items():
+        if topic := await _described(here, name):
+            await here.admin.alter_topic(name, config=settings)
+            if len(topic.partitions) < partitions:
+                await here.admin.add_partitions(name, partitions)
+        else:
+            with suppress(TopicExists):  # by another importer
+                await here.admin.create_topic(
+                    name,
+                    partitions=partitions,
+                    replication_factor=plan.replication_factor,
+                    config=settings,
+                )
+        while len((await here.producer.writer(name)).queues) < partitions:
+            here.producer.refresh_soon()
+            await asyncio.sleep(PAUSE_S)
+    return (await here.producer.writer(plan.name)).topic_id
+
+
+async def _described(here: Destination, name: str) -> TopicDescription | None:
+    try:
+        return await here.admin.describe_topic(name)
+    except TopicUnknown:
+        return None
+
+
+async def _check_unused(here: Destination, copy: TopicDescription, origin: SourceTopic) -> None:
+    name, partitions = copy.name, len(copy.partitions)
+    remedy = f"if it is not needed: streamlog topic delete {name}"
+    first = await here.admin.list_offsets(pairs_of(name, partitions), 0)
+    if any(at.timestamp_ms is not None for at in first.values()):
+        raise CommandFailed(f"{name} has records here, and no import to go on with; {remedy}")
+    if partitions > origin.partitions:
+        raise CommandFailed(
+            f"{name} has {partitions} partitions here and {origin.partitions} at the source, so"
+            f" keys would change their partition; {remedy}"
+        )

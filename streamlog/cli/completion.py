@@ -1,4 +1,4 @@
-"""What a shell offers on Tab: topics and groups of the cluster, profiles, settings.
+"""What a shell offers on Tab: topics, groups and queues of the cluster, profiles, settings.
 
 Whatever goes wrong, nothing is offered and nothing is said: somebody is typing.
 """
@@ -15,7 +15,7 @@ import typer
 
 from streamlog.cli import profiles
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.names import groups_of, topics_of
+from streamlog.cli.names import groups_of, queues_of, topics_of
 from streamlog.cli.target import Target, resolve_target
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
@@ -37,6 +37,11 @@ def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
     # Others choose these names, and a shell takes them unquoted.
     names = (name for name in _asked(context, groups_of) if shlex.quote(name) == name)
     return [name for name in names if name.startswith(incomplete)]
+
+
+def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
+    """Queues of the cluster that the command line names so far."""
+    return [name for name in _asked(context, queues_of) if name.startswith(incomplete)]
 
 
 def _asked(context: typer.Context, names: Names) -> list[str]:
@@ -85,4 +90,7 @@ TopicName = Annotated[
 ]
 GroupName = Annotated[
     str, typer.Argument(metavar="GROUP", help="Group.", autocompletion=complete_groups)
+]
+QueueName = Annotated[
+    str, typer.Argument(metavar="QUEUE", help="Queue.", autocompletion=complete_queues)
 ]

@@ -36,6 +36,7 @@ COMMANDS: Final = {
     "export": "analytics.commands:EXPORT",
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",
+    "queue": "queues.commands:QUEUE",
     "offsets": "topics.commands:OFFSETS",
     "partition": "operators.commands:PARTITION",
     "node": "operators.commands:NODE",

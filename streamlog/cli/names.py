@@ -1,4 +1,4 @@
-"""The names of topics and groups: which there are, and which one somebody may have meant."""
+"""The names of topics, groups and queues: which there are, and which one somebody may have meant."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 SUGGESTIONS_MAX: Final = 3
 NO_TOPICS: Final = "there are no topics; make it with 'streamlog topic create {}'"
 NO_GROUPS: Final = "there are no groups: one is made by its first member or its first commit"
+NO_QUEUES: Final = "there are no queues; make one with 'streamlog queue create {} --topic TOPIC'"
 
 
 async def topics_of(target: Target) -> list[str]:
@@ -30,6 +31,14 @@ async def groups_of(target: Target) -> list[str]:
         return [group.name for group in await admin.list_groups()]
 
 
+async def queues_of(target: Target) -> list[str]:
+    """Every queue of the cluster. Raises ClientError."""
+    from streamlog.client import Admin
+
+    async with Admin(**target.connection()) as admin:
+        return [queue.name for queue in await admin.list_queues()]
+
+
 def nearest(name: str, known: Sequence[str]) -> list[str]:
     """Up to three names that look like it, whatever their case; the likeliest first."""
     by_lower: dict[str, list[str]] = {}
@@ -43,6 +52,7 @@ def hint(kind: str, name: str, known: Sequence[str]) -> str:
     """What to say about a name that is not there: names like it, else how to go on."""
     if near := nearest(name, known):
         return f"did you mean {' or '.join(map(repr, near))}?"
-    if known or kind not in {"topic", "group"}:
+    none = {"topic": NO_TOPICS, "group": NO_GROUPS, "queue": NO_QUEUES}
+    if known or kind not in none:
         return f"'streamlog {kind} list' shows those that there are"
-    return NO_GROUPS if kind == "group" else NO_TOPICS.format(name)
+    return none[kind].format(name)

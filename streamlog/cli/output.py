@@ -109,6 +109,12 @@ def log_words(row: Row) -> str:
     return " ".join(words)
 
 
+def printable(text: str | bytes, kept: str = "") -> str:
+    """What others wrote, with escapes for all that a terminal might act on, but for `kept`."""
+    decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
+    return "".join(c if c.isprintable() or c in kept else ascii(c)[1:-1] for c in decoded)
+
+
 def counted(number: int, noun: str) -> str:
     """Of a regular noun: 1 record, 3 records."""
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

@@ -16,7 +16,7 @@ import typer
 from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
-from streamlog.cli.names import groups_of, hint, topics_of
+from streamlog.cli.names import groups_of, hint, queues_of, topics_of
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, Target, resolve_target
 
 if TYPE_CHECKING:
@@ -155,7 +155,7 @@ def run(work: Coroutine[Any, Any, ResultT], target: Target, *, reach: bool = Tru
 
 
 def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> ResultT:
-    from streamlog.client import ClientError, GroupUnknown, TopicUnknown
+    from streamlog.client import ClientError, GroupUnknown, QueueUnknown, TopicUnknown
     from streamlog.client.connections.process import on_loop_error
 
     # What the client logs for applications the commands say in words of their own.
@@ -183,6 +183,8 @@ def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> Res
             return await work
         except TopicUnknown as error:
             raise CommandFailed(f"{error}{await _suggestion('topic', error, target)}") from error
+        except QueueUnknown as error:
+            raise CommandFailed(f"{error}{await _suggestion('queue', error, target)}") from error
         except GroupUnknown as error:
             suggestion = await _suggestion("group", error, target)
             raise CommandFailed(f"there is no group {_named(error)!r}{suggestion}") from error
@@ -228,7 +230,7 @@ def _told(error: ClientError, target: Target) -> CommandFailed:
 
 
 def _named(error: ClientError) -> str:
-    """The topic or group that a message names first."""
+    """The topic, group or queue that a message names first."""
     quoted = re.search("'([^']+)'", error.message)
     return "" if quoted is None else quoted[1]
 
@@ -240,7 +242,7 @@ async def _suggestion(kind: str, error: ClientError, target: Target) -> str:
     name = _named(error)
     try:
         async with asyncio.timeout(SUGGESTION_TIMEOUT_S):
-            known = await (groups_of if kind == "group" else topics_of)(target)
+            known = await {"topic": topics_of, "group": groups_of, "queue": queues_of}[kind](target)
     except (ClientError, TimeoutError):
         return ""
     return f"; {hint(kind, name, known)}" if name and name not in known else ""

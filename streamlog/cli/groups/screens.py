@@ -29,20 +29,20 @@ def _rows_that_fit(rows: Rows, room: int, columns: list[str] | None = None) -> s
     return table(rows[:room], columns) + more
 
 
-def draw_list(output: Output) -> Callable[[Rows, float, int | None], str]:
-    """All groups; see `watching.Draw`."""
+def draw_list(output: Output, kind: str = "group") -> Callable[[Rows, float, int | None], str]:
+    """All groups, or all of another `kind`; see `watching.Draw`."""
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
         stamp = time_text(int(at_s * 1_000))
         if output is Output.JSON:
-            return json_line({"at": stamp, "groups": rows})
+            return json_line({"at": stamp, f"{kind}s": rows})
         if height is None:
             lines = [
-                f"{stamp} {row['group']} {log_words({k: row[k] for k in row if k != 'group'})}"
+                f"{stamp} {row[kind]} {log_words({k: row[k] for k in row if k != kind})}"
                 for row in rows
             ]
-            return "\n".join(lines or [f"{stamp} no groups"])
-        shown = _rows_that_fit(rows, height - 4) if rows else "no groups"
+            return "\n".join(lines or [f"{stamp} no {kind}s"])
+        shown = _rows_that_fit(rows, height - 4) if rows else f"no {kind}s"
         return f"{stamp}  Ctrl-C ends\n\n{shown}"
 
     return draw

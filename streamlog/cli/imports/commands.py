@@ -16,8 +16,9 @@ from streamlog.cli.options import REPLICAS_MAX, DryRun, number_option
 from streamlog.cli.output import Output, OutputOption
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
-from streamlog.cli.topics.change import topic_settings
+from streamlog.cli.topics.change import parse_pairs
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.settings.topic import TOPIC_SETTINGS
 
 NOTES_REMEMBERED: Final = 20_000
 """So that each is told once."""
@@ -128,7 +129,7 @@ def kafka(
         target,
         topics=sorted(set(topics)),
         groups=sorted(set(groups or ())),
-        settings=topic_settings(config or []),
+        settings=parse_pairs(config or [], TOPIC_SETTINGS),
         replication_factor=replication_factor,
         tolerance=Tolerance(note, skip_deleted, skip_invalid, allow_mixed),
         dry_run=dry_run,

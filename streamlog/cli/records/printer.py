@@ -55,7 +55,12 @@ def json_printer(record: ConsumerRecord) -> bytes:
     Text is a string and null is null; bytes that are not UTF-8 are base64, and a field beside
     them ("value_encoding": "base64") says so. `produce --format json` reads it.
     """
-    content: dict[str, Any] = {
+    return json.dumps(json_fields(record), ensure_ascii=False).encode() + b"\n"
+
+
+def json_fields(record: ConsumerRecord) -> dict[str, Any]:
+    """Of that object."""
+    return {
         "topic": record.topic,
         "partition": record.partition,
         "offset": record.offset,
@@ -64,7 +69,6 @@ def json_printer(record: ConsumerRecord) -> bytes:
         **text_of("value", record.value),
         "headers": [{"name": name, **text_of("value", value)} for name, value in record.headers],
     }
-    return json.dumps(content, ensure_ascii=False).encode() + b"\n"
 
 
 def text_of(field: str, value: bytes | None) -> dict[str, str | None]:

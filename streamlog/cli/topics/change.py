@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -32,7 +32,7 @@ from streamlog.cli.topics.leaders import (
     note_dead_nodes,
 )
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.setting import readable
+from streamlog.model.settings.setting import Setting, readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ async def create(
         name,
         partitions=partitions,
         replication_factor=replication_factor,
-        config=topic_settings(config or []),
+        config=parse_pairs(config or [], TOPIC_SETTINGS),
         validate_only=dry_run,
     )
     replicas = len(topic.partitions[0].replica_node_ids)
@@ -153,7 +153,7 @@ async def alter(
     All settings that are named or, when one of them is refused, none. With --replication-factor the
     command waits until each partition has so many replicas; clients notice nothing.
     """
-    changes = topic_settings(set_ or [])
+    changes = parse_pairs(set_ or [], TOPIC_SETTINGS)
     has_settings = bool(changes or unset)
     if not has_settings and replication_factor is None:
         raise CommandFailed(
@@ -282,7 +282,7 @@ async def _delete(admin: Admin, names: list[str]) -> None:
             raise CommandFailed(f"{error}; deleted before it: {done}") from error
 
 
-def topic_settings(pairs: Sequence[str]) -> dict[str, str]:
+def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> dict[str, str]:
     """Text by key as the cluster takes it: numbers without units. A key that is unknown here is the
     cluster's to judge, which may be newer. Raises CommandFailed."""
     parsed: dict[str, str] = {}
@@ -292,7 +292,7 @@ def topic_settings(pairs: Sequence[str]) -> dict[str, str]:
             raise CommandFailed(f"{pair!r} is not key=value", EXIT_USAGE)
         if key in parsed:
             raise CommandFailed(f"{key} is given twice", EXIT_USAGE)
-        setting = TOPIC_SETTINGS.get(key)
+        setting = settings.get(key)
         try:
             parsed[key] = value if setting is None else setting.format(setting.parse(value))
         except StreamlogError as error:

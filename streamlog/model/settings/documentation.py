@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import Setting, readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
@@ -26,7 +27,7 @@ where there is one. Programs are told numbers, people units.
 **live**: a change takes effect while the node runs: change the file and send the node SIGHUP (`systemctl
 reload streamlog`). It logs `settings_changed` with what changed, `settings_need_restart` with what
 waits for the next start, and `settings_refused`, with nothing changed, when the file is wrong.
-Topics' settings all are: `streamlog topic alter`.
+Those of topics and queues all are: `streamlog topic alter`, `streamlog queue alter`.
 """
 
 _NODES = """The same key may come from an option, the environment or a file. An unknown one is an error in an
@@ -37,8 +38,9 @@ node starts: variables are inherited, and an older or newer program may have use
 def render() -> str:
     """The whole page."""
     topic = _table("Topics", "Set when a topic is created or altered.", TOPIC_SETTINGS)
+    queue = _table("Queues", "Set when a [queue](queues.md) is created or altered.", QUEUE_SETTINGS)
     node = _table("Nodes", _NODES, NODE_SETTINGS)
-    return f"{_HEAD}\n{topic}\n{node}"
+    return f"{_HEAD}\n{topic}\n{queue}\n{node}"
 
 
 def _table(title: str, preface: str, settings: Mapping[str, Setting[Any]]) -> str:

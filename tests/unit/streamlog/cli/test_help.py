@@ -36,6 +36,8 @@ DESTROY = {
     ("topic", "delete"),
     ("topic", "trim"),
     ("topic", "add-partitions"),
+    ("queue", "delete"),
+    ("queue", "purge"),
     ("group", "delete"),
     ("group", "delete-offsets"),
     ("partition", "force-recover"),
@@ -93,7 +95,7 @@ def test_nothing_is_destroyed_unasked(path: tuple[str, ...]) -> None:
     if path in DESTROY:
         assert {"--yes", "--dry-run"} <= options
     elif "--yes" in options:
-        assert path in {("profile", "delete"), *PLANS}
+        assert path in {("profile", "delete"), ("queue", "alter"), *PLANS}
 
 
 @pytest.mark.parametrize("path", COMMANDS)

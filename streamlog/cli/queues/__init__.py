@@ -1,0 +1,1 @@
+"""`streamlog queue`: queues, their messages and their dead letters."""

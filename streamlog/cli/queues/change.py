@@ -1,0 +1,192 @@
+"""`streamlog queue create`, `alter`, `purge` and `delete`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from streamlog.cli.completion import QueueName, complete_topics
+from streamlog.cli.confirm import confirm
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import DryRun, Yes
+from streamlog.cli.output import Output, OutputOption, counted, say
+from streamlog.cli.queues.describe import definition_of, definition_text
+from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
+from streamlog.cli.target import Target
+from streamlog.cli.topics.change import parse_pairs
+from streamlog.model.settings.queue import QUEUE_SETTINGS
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+_TOPIC = typer.Option(
+    "--topic",
+    "-t",
+    metavar="TOPIC",
+    help="Whose records are its messages; may be repeated. The filters hold for each.",
+    autocompletion=complete_topics,
+)
+Settings = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--set",
+        "--config",
+        "-c",
+        metavar="KEY=VALUE",
+        help=f"A setting, like lease.ms=2m; may be repeated. Keys: {', '.join(QUEUE_SETTINGS)}.",
+    ),
+]
+Labels = Annotated[
+    list[str] | None,
+    typer.Option("--label", metavar="NAME=VALUE", help="For your own use; may be repeated."),
+]
+FromEnd = Annotated[
+    bool, typer.Option("--from-end", help="Leave out what a newly bound topic has already.")
+]
+
+
+async def create(
+    admin: Admin,
+    queue: Annotated[
+        str, typer.Argument(metavar="QUEUE", help="1 to 200 characters of [a-zA-Z0-9._-].")
+    ],
+    topics: Annotated[list[str], _TOPIC],
+    key: Key = "",
+    all_of: AllOf = None,
+    any_of: AnyOf = None,
+    none_of: NoneOf = None,
+    settings: Settings = None,
+    labels: Labels = None,
+    from_end: FromEnd = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Create a queue on one topic or several.
+
+    Each message goes to one worker, and comes again when it fails. After its last delivery it goes
+    to the topic QUEUE.dlq, which is made for that; --set dead.letter.topic= names another, or none.
+    Consumer groups and other queues read the same topics beside.
+    """
+    from streamlog.client import Binding
+
+    wanted = filter_of(key, all_of, any_of, none_of)
+    config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
+    bindings = [Binding(each, **wanted) for each in dict.fromkeys(topics)]
+    created = await admin.create_queue(
+        queue, bindings=bindings, settings=config, labels=named, from_end=from_end
+    )
+    text = f"created {queue}" if created else f"{queue} exists already, with this definition"
+    say(text, {"queue": queue, "created": created}, output)
+
+
+async def alter(
+    admin: Admin,
+    target: Target,
+    queue: QueueName,
+    settings: Settings = None,
+    unset: Annotated[
+        list[str] | None,
+        typer.Option("--unset", metavar="KEY", help="Back to the default; may be repeated."),
+    ] = None,
+    topics: Annotated[list[str] | None, _TOPIC] = None,
+    key: Key = "",
+    all_of: AllOf = None,
+    any_of: AnyOf = None,
+    none_of: NoneOf = None,
+    unbind: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--unbind", metavar="TOPIC", help="Read it no more, and drop its messages. Asks first."
+        ),
+    ] = None,
+    labels: Labels = None,
+    remove_labels: Annotated[
+        list[str] | None, typer.Option("--remove-label", metavar="NAME", help="May be repeated.")
+    ] = None,
+    from_end: FromEnd = False,
+    yes: Yes = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Change a queue while its workers go on.
+
+    All that is named or, when a part is refused, nothing. --topic adds a topic, or replaces its
+    filter for the records that are not read yet; the other topics stay.
+    """
+    from streamlog.client import Binding
+
+    wanted, topics, unbind = filter_of(key, all_of, any_of, none_of), topics or [], unbind or []
+    config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
+    if not topics and (from_end or any(wanted.values())):
+        raise CommandFailed("filters and --from-end need the --topic they are for", EXIT_USAGE)
+    if not (config or unset or topics or unbind or named or remove_labels):
+        raise CommandFailed("nothing to change: give --set KEY=VALUE or --topic TOPIC", EXIT_USAGE)
+    if both := (set(topics) & set(unbind)) | (set(config) & set(unset or ())):
+        raise CommandFailed(f"{min(both)} is both given and taken away", EXIT_USAGE)
+    if unbind:
+        question = f"drop the messages of {', '.join(unbind)} from {queue} at {target.bootstrap}?"
+        await confirm(question, yes=yes)
+    bindings = []
+    if topics or unbind:
+        before = (await admin.describe_queue(queue)).bindings
+        bound = {each.topic for each in before}
+        if unknown := set(unbind) - bound:
+            raise CommandFailed(f"{queue} reads {', '.join(sorted(bound))}, not {min(unknown)!r}")
+        bindings = [each for each in before if each.topic not in topics + unbind]
+        bindings += (Binding(each, **wanted) for each in dict.fromkeys(topics))
+        if not bindings:
+            raise CommandFailed(f"{queue} would read nothing; give another --topic, or delete it")
+    await admin.alter_queue(
+        queue,
+        settings=config,
+        reset=unset or (),
+        bindings=bindings,
+        labels=named,
+        remove_labels=remove_labels or (),
+        from_end=from_end,
+    )
+    after = definition_of(await admin.describe_queue(queue))
+    after["settings"] = [row for row in after["settings"] if row["from"] == "queue"]
+    say(f"altered {queue}\n\n{definition_text(after)}", {"queue": queue, **after}, output)
+
+
+async def purge(
+    admin: Admin,
+    target: Target,
+    queue: QueueName,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Drop all messages that a queue has now.
+
+    Leased ones, too. Its topics keep their records, and its dead letters stay.
+    """
+    await _drop("purge", admin, target, queue, output, yes=yes, dry_run=dry_run)
+
+
+async def delete(
+    admin: Admin,
+    target: Target,
+    queue: QueueName,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Delete a queue, and forget which messages are done.
+
+    Its topics stay, that of its dead letters too.
+    """
+    await _drop("delete", admin, target, queue, output, yes=yes, dry_run=dry_run)
+
+
+async def _drop(
+    verb: str, admin: Admin, target: Target, queue: str, output: Output, *, yes: bool, dry_run: bool
+) -> None:
+    told = await admin.describe_queue(queue)
+    count = told.ready + told.leased + told.delayed + told.dead + told.unread
+    what = f"{queue} with {'up to ' if told.unread else ''}{counted(count, 'message')}"
+    if not dry_run:
+        await confirm(f"{verb} queue {what} at {target.bootstrap}?", yes=yes)
+        await (admin.purge_queue if verb == "purge" else admin.delete_queue)(queue)
+    text = f"would {verb} {what}" if dry_run else f"{verb}d {what}"
+    say(text, {"queue": queue, "messages_at_most": count, "dry_run": dry_run}, output)

@@ -1,0 +1,47 @@
+"""The commands below `streamlog queue`."""
+
+from __future__ import annotations
+
+from streamlog.cli.command import Command, Group
+from streamlog.cli.queues import change, describe
+from streamlog.cli.queues.receive import receive
+
+QUEUE = Group(
+    "queue",
+    "Queues: each message for one worker, with retries.",
+    Command(
+        "create",
+        change.create,
+        "streamlog queue create orders.work --topic orders",
+        "streamlog queue create billing -t orders -t returns --set order=key --set lease.ms=2m",
+        "streamlog queue create large -t orders --key 'eu.#' --header 'amount~=1000..' --from-end",
+    ),
+    Command(
+        "list",
+        describe.list_queues,
+        "streamlog queue list",
+        "streamlog queue list --prefix orders. -o json",
+    ),
+    Command("describe", describe.describe, "streamlog queue describe orders.work"),
+    Command(
+        "watch",
+        describe.watch_queues,
+        "streamlog queue watch",
+        "streamlog queue watch orders.work --interval 10 -o json",
+    ),
+    Command(
+        "alter",
+        change.alter,
+        "streamlog queue alter orders.work --set paused=true",
+        "streamlog queue alter orders.work --unset paused --set deliveries.per.second=50",
+        "streamlog queue alter orders.work --topic returns --not-header test",
+    ),
+    Command(
+        "receive",
+        receive,
+        "streamlog queue receive orders.work -n 10 -o json",
+        "streamlog queue receive orders.work --then ack --timeout 60",
+    ),
+    Command("purge", change.purge, "streamlog queue purge orders.work --dry-run"),
+    Command("delete", change.delete, "streamlog queue delete orders.work --yes"),
+)

@@ -1,0 +1,135 @@
+"""`streamlog queue list`, `describe` and `watch`."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.completion import QueueName, complete_queues
+from streamlog.cli.groups.screens import Rows, draw_list
+from streamlog.cli.names import NO_QUEUES
+from streamlog.cli.options import number_option
+from streamlog.cli.output import Cell, Output, OutputOption, printable, say, show, table, time_text
+from streamlog.cli.queues.filters import filter_text
+from streamlog.cli.watching import INTERVAL_S_MAX, watch
+from streamlog.model.settings.queue import QUEUE_SETTINGS
+from streamlog.model.settings.setting import readable
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin, QueueDescription
+
+_COUNTS: Final = ("ready", "leased", "delayed", "unread", "oldest_age_ms")
+_RATES: Final = {"acks/s": "acknowledged", "retries/s": "redeliveries", "dead/s": "dead_letters"}
+
+
+async def list_queues(
+    admin: Admin,
+    prefix: Annotated[str, typer.Option(metavar="TEXT", help="Only names that begin so.")] = "",
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """List queues.
+
+    'streamlog queue describe' explains the columns, and says why a queue is PAUSED or DEGRADED.
+    """
+    rows = [
+        {**_row(each), "topics": [binding.topic for binding in each.bindings]}
+        for each in await admin.list_queues(prefix)
+    ]
+    none = f"no queue's name begins with {prefix!r}" if prefix else NO_QUEUES.format("NAME")
+    show(rows, output, none=none)
+
+
+async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output.TABLE) -> None:
+    """Show a queue: messages, totals, topics and settings.
+
+    Ready messages wait for a worker, leased ones are with one, delayed ones wait for their retry,
+    dead ones are on their way to the dead-letter topic. Unread counts the offsets that the queue
+    has not looked at yet: at most so many more wait. Totals count from when it was made.
+    """
+    told = await admin.describe_queue(queue)
+    content = {**asdict(told), **_row(told), **definition_of(told)}
+    del content["name"]
+    findings = [*([f"paused {told.paused}"] if told.paused else []), *told.problems]
+    created = time_text(told.created_at_ms)
+    head = [
+        f"{queue}: {content['state']} on node {told.coordinator}, created {created}",
+        *(f"! {printable(each)}" for each in findings),
+    ]
+    counts = table([content], [*_COUNTS, "dead", "waiting_receivers"])
+    parts = ["\n".join(head), counts, table([content["totals"]]), definition_text(content)]
+    say("\n\n".join(parts), content, output)
+
+
+async def watch_queues(
+    admin: Admin,
+    queues: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[QUEUE]...", help="Default: all.", autocompletion=complete_queues),
+    ] = None,
+    interval: Annotated[
+        int,
+        number_option("--interval", high=INTERVAL_S_MAX, metavar="SECONDS", meaning="How often."),
+    ] = 2,
+    number: Annotated[
+        int | None, number_option("-n", "--number", meaning="Stop after so many looks.")
+    ] = None,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Watch queues and their rates, the fullest first.
+
+    Until Ctrl-C: in place on a terminal, else line by line.
+    """
+    before: dict[tuple[str, int], QueueDescription] = {}
+    before_s = 0.0
+
+    async def look() -> Rows:
+        nonlocal before, before_s
+        named = [await admin.describe_queue(name) for name in queues or ()]
+        seen = {(q.name, q.created_at_ms): q for q in named or await admin.list_queues()}
+        now_s = time.monotonic()
+        rows = [_row(q) | _rates(before.get(key), q, now_s - before_s) for key, q in seen.items()]
+        before, before_s = seen, now_s
+        return sorted(rows, key=lambda row: -row["ready"] - row["unread"])
+
+    await watch(look, draw_list(output, "queue"), interval, output, number=number)
+
+
+def definition_of(queue: QueueDescription) -> dict[str, Any]:
+    """For programs, and for `definition_text`."""
+    defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
+    return {
+        "bindings": [{"topic": b.topic, "filter": filter_text(b) or None} for b in queue.bindings],
+        "labels": queue.labels,
+        "settings": [
+            {
+                "setting": key,
+                "value": Cell(value, readable(QUEUE_SETTINGS, key, value) or None),
+                "from": "queue" if key in queue.settings else "default",
+            }
+            for key, value in sorted({**defaults, **queue.settings}.items())
+        ],
+    }
+
+
+def definition_text(content: dict[str, Any]) -> str:
+    """As tables."""
+    labels = [{"label": printable(k), "value": printable(v)} for k, v in content["labels"].items()]
+    tables = content["bindings"], labels, content["settings"]
+    return "\n\n".join(table(rows) for rows in tables if rows)
+
+
+def _row(queue: QueueDescription) -> dict[str, Any]:
+    state = "PAUSED" if queue.paused else "DEGRADED" if queue.problems else "RUNNING"
+    return {"queue": queue.name, "state": state, **{name: getattr(queue, name) for name in _COUNTS}}
+
+
+def _rates(was: QueueDescription | None, now: QueueDescription, seconds: float) -> dict[str, Any]:
+    if was is None:
+        return dict.fromkeys(_RATES)
+    return {
+        column: round(max(0, getattr(now.totals, name) - getattr(was.totals, name)) / seconds, 1)
+        for column, name in _RATES.items()
+    }

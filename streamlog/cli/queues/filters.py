@@ -1,0 +1,77 @@
+"""Filters by key and header, as they are typed and shown."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.output import printable
+
+if TYPE_CHECKING:
+    from streamlog.client import Binding, HeaderCondition
+
+_FORMS: Final = "NAME (it exists), NAME=VALUE, NAME^=PREFIX, or NAME~=10..20 (one end may be open)"
+_FLAGS: Final = {"all_of": "--header", "any_of": "--any-header", "none_of": "--not-header"}
+
+
+def _conditions(name: str, meaning: str) -> Any:
+    return typer.Option(_FLAGS[name], metavar="CONDITION", help=meaning)
+
+
+Key = Annotated[
+    str,
+    typer.Option(
+        "--key",
+        metavar="PATTERN",
+        help="Only keys like this: * is one word between dots, # any number of them.",
+    ),
+]
+AllOf = Annotated[list[str] | None, _conditions("all_of", f"Must hold; may be repeated. {_FORMS}.")]
+AnyOf = Annotated[list[str] | None, _conditions("any_of", "One of these must hold.")]
+NoneOf = Annotated[list[str] | None, _conditions("none_of", "None of these may hold.")]
+
+
+def filter_of(key: str, *lists: list[str] | None) -> dict[str, Any]:
+    """Arguments of a `Binding`, from the four options. Raises CommandFailed."""
+    pairs = zip(_FLAGS, lists, strict=True)
+    return {"key": key, **{name: list(map(_condition, texts or ())) for name, texts in pairs}}
+
+
+def filter_text(binding: Binding) -> str:
+    """The options that make it."""
+    words = ["--key", binding.key] if binding.key else []
+    for name, flag in _FLAGS.items():
+        for each in getattr(binding, name):
+            words += flag, _condition_text(each)
+    return printable(shlex.join(words))
+
+
+def _condition(text: str) -> HeaderCondition:
+    from streamlog.client import HeaderCondition
+
+    match re.split("([~^!<>]?=)", text, maxsplit=1):
+        case [name] if name:
+            return HeaderCondition(name)
+        case [name, "=", value] if name:
+            return HeaderCondition(name, equals=os.fsencode(value))
+        case [name, "^=", value] if name:
+            return HeaderCondition(name, prefix=os.fsencode(value))
+        case [name, "~=", value] if name and value != "..":
+            number = r"(-?\d+(?:\.\d+)?(?:e[-+]?\d+)?)?"
+            if ends := re.fullmatch(rf"{number}\.\.{number}", value):
+                least, most = (float(each) if each else None for each in ends.groups())
+                return HeaderCondition(name, least=least, most=most)
+    raise CommandFailed(f"{text!r} is no condition; allowed are {_FORMS}", EXIT_USAGE)
+
+
+def _condition_text(each: HeaderCondition) -> str:
+    for sign, value in (("=", each.equals), ("^=", each.prefix)):
+        if value is not None:
+            return f"{each.name}{sign}{printable(value)}"
+    ends = ["" if end is None else str(end).removesuffix(".0") for end in (each.least, each.most)]
+    return f"{each.name}~={'..'.join(ends)}" if any(ends) else each.name

@@ -1,0 +1,111 @@
+"""`streamlog queue receive`.
+
+Invariant: a message is settled as asked only after it is written out; else it is released.
+"""
+
+from __future__ import annotations
+
+import sys
+from enum import StrEnum
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from streamlog.cli.completion import QueueName
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import number_option, timeout_option
+from streamlog.cli.output import json_line, printable
+from streamlog.cli.records.printer import json_fields, template_printer
+from streamlog.cli.remote import policy, run
+from streamlog.cli.target import Target
+from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
+
+if TYPE_CHECKING:
+    from streamlog.cli.records.printer import Printer
+    from streamlog.client import Queue
+
+
+class Then(StrEnum):
+    """Methods of `Queue`."""
+
+    RELEASE = "release"
+    ACK = "ack"
+    NACK = "nack"
+    REJECT = "reject"
+
+
+class Form(StrEnum):
+    """Of the output."""
+
+    TEXT = "text"
+    JSON = "json"
+
+
+def receive(
+    target: Target,
+    queue: QueueName,
+    count: Annotated[int, number_option("-n", "--number", meaning="At most so many.")] = 1,
+    then: Annotated[
+        Then,
+        typer.Option(
+            help="When it is printed. release: it stays, and this delivery does not count; ack: it"
+            " is done; nack: it has failed; reject: it becomes a dead letter."
+        ),
+    ] = Then.RELEASE,
+    timeout: Annotated[int, timeout_option("Stop when no message has come for so long.")] = 0,
+    template: Annotated[
+        str | None,
+        typer.Option(
+            "--format",
+            "-f",
+            metavar="TEMPLATE",
+            help=r"What is printed of each, as of 'streamlog consume'. Default: %v\n",
+        ),
+    ] = None,
+    output: Annotated[
+        Form, typer.Option("--output", "-o", help="text: as --format says; json: an object a line.")
+    ] = Form.TEXT,
+) -> None:
+    """Print messages of a queue; they stay unless --then ack.
+
+    With release and nack it takes one batch, of up to 1,000 messages or 1 MiB, since they would
+    come again. A terminal gets control characters as escapes, a pipe the bytes as they are.
+    """
+    if template is not None and output is Form.JSON:
+        raise CommandFailed("--format is for -o text, not for -o json", EXIT_USAGE)
+    printer = _as_json if output is Form.JSON else template_printer(template or r"%v\n")
+
+    async def work() -> int:
+        from streamlog.client import Queue
+
+        left = count
+        async with Queue(name=queue, **target.connection(), policy=policy()) as source:
+            while left and (taken := await _take(source, left, timeout, printer, then)):
+                left -= taken
+                if then in (Then.RELEASE, Then.NACK):
+                    break
+        return count - left
+
+    if not run(work(), target):
+        typer.echo(f"no message is ready; see 'streamlog queue describe {queue}'", err=True)
+    elif then is Then.RELEASE and sys.stderr.isatty():
+        typer.echo("note: left in the queue; --then ack takes messages out", err=True)
+
+
+async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, then: Then) -> int:
+    count = min(count, RECEIVE_MESSAGES_MAX)
+    messages: list[Any] = await source.receive(count, timeout_ms=timeout_s * 1_000)
+    text = b"".join(map(printer, messages))
+    try:
+        sys.stdout.buffer.write(printable(text, "\n\t").encode() if sys.stdout.isatty() else text)
+        sys.stdout.buffer.flush()
+    except OSError:
+        await source.release(messages)
+        raise
+    if not await getattr(source, then)(messages):
+        typer.echo("note: leases had ended; these messages may come again", err=True)
+    return len(messages)
+
+
+def _as_json(message: Any) -> bytes:
+    return json_line({**json_fields(message), "deliveries": message.deliveries}).encode() + b"\n"

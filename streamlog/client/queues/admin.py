@@ -22,7 +22,7 @@ DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
 
 @dataclass(frozen=True, slots=True)
 class QueueTotals:
-    """Since the queue was made; docs/api.md says what each counts."""
+    """Since the queue was made. `deleted`: offsets that retention took before the queue was done."""
 
     deliveries: int
     redeliveries: int
@@ -34,7 +34,8 @@ class QueueTotals:
 
 @dataclass(frozen=True, slots=True)
 class QueueDescription:
-    """A queue and how it stands; docs/api.md has the meanings, at QueueStatus."""
+    """A queue, and how many of its open messages are `ready`, `leased`, `delayed`, or `dead` and not yet
+    in the dead-letter topic. At most `unread` more wait in its topics. `paused` says why it is."""
 
     name: str
     bindings: tuple[Binding, ...]

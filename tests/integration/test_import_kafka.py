@@ -16,11 +16,12 @@ from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports import groups, importer, partition_copy, source
 from streamlog.cli.imports.importer import Importer
 from streamlog.cli.imports.partition_copy import PartitionCopy
-from streamlog.cli.node.local_cluster import free_ports
-from streamlog.client import OffsetAndMetadata, Producer
+from streamlog.cli.node.local_cluster import LocalCluster, free_ports
+from streamlog.client import Acl, OffsetAndMetadata, Operation, Producer, ResourceType
+from streamlog.client.sync import Client
 from tests.fakes.kafka_import import Migration, results
 from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S
+from tests.fakes.patience import PATIENCE_S, PATIENT
 
 
 @pytest.fixture
@@ -101,9 +102,10 @@ def test_a_crash_around_an_append(user, after, append):
         after(PartitionCopy, "take_over", lambda: write_here(user, batch))
     elif append == "lost, then stored":
         crash_at_append(user, stored=True)
+    user.send(b"d")
     user.run()
-    assert user.values() == [b"a", b"b", b"c"]
-    assert user.unread("g") == [b"b", b"c"]
+    assert user.values() == [b"a", b"b", b"c", b"d"]
+    assert user.unread("g") == [b"b", b"c", b"d"]
 
 
 def test_offsets_are_mapped_over_holes_on_both_sides(user, monkeypatch):
@@ -226,12 +228,13 @@ def test_it_follows_new_partitions_and_commits_until_another_takes_over(user):
         assert b"has taken over" in process.communicate(timeout=PATIENCE_S)[1]
 
 
-def test_a_fenced_importer_writes_nothing(user, after):
+def test_a_fenced_importer_writes_nothing(user, after, monkeypatch):
     def fence():
         user.client.producer().append_batch(f"{user.topic}.kafka-import", 0, [(None, None, 0)])
 
     user.create()
     user.send(b"a")
+    monkeypatch.setattr(importer, "LOOK_S", PATIENCE_S)
     after(Importer, "_map_groups", fence)
     user.refused("has taken over")
     assert user.values() == []
@@ -275,3 +278,55 @@ def test_refusals(user, kafka_node, monkeypatch):
     user.refused("no connection to Kafka", f"--from 127.0.0.1:{free_ports(1)[0]}")
     monkeypatch.setitem(sys.modules, "confluent_kafka", None)
     user.refused(r"pip install 'streamlog-platform\[kafka\]'")
+
+
+@pytest.mark.long
+def test_a_closed_cluster_with_the_least_rights(user, tmp_path):
+    """It is imported into, and then from, while it loses a leader."""
+    closed = LocalCluster(tmp_path, nodes=3, secure=True, kafka=True)
+    (file := tmp_path / "login").touch(0o600)
+    password = "a long password"
+
+    def grant(name, on_topics, on_group):
+        admin.create_user(name, password)
+        acls = [
+            Acl(f"User:{name}", Operation[each], ResourceType.TOPIC, topic)
+            for each in on_topics.split()
+            for topic in (user.topic, f"{user.topic}.kafka-import")
+        ]
+        acls.append(Acl(f"User:{name}", Operation[on_group], ResourceType.GROUP, f"{user.topic}g"))
+        admin.alter_access(put=acls)
+
+    def log_in(secret):
+        file.write_text(
+            "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n"
+            f"ssl.truststore.type=PEM\nssl.truststore.location={closed.ca_file}\n"
+            f'sasl.jaas.config=ScramLoginModule required username="out" password="{secret}";'
+        )
+
+    user.create()
+    user.commit("g", user.send(b"a")[0])
+    try:
+        asyncio.run(closed.start())
+        with Client(closed.bootstrap, security=closed.security, policy=PATIENT) as client:
+            admin, producer = client.admin(), client.producer()
+            grant("in", "CREATE READ WRITE ALTER ALTER_CONFIGS", "READ")
+            admin.alter_access(put=[Acl("User:in", Operation.DESCRIBE, ResourceType.CLUSTER)])
+            grant("out", "READ", "DESCRIBE")
+            file.write_text(password)
+            login = f"--ca-file {closed.ca_file} --user in --password-file {file}"
+            user.run(f"-b {closed.bootstrap} {login} --finish")
+            user.command += ["--from", closed.kafka_bootstrap, "--from-config", str(file)]
+            log_in("wrong")
+            user.refused("credentials are wrong")
+            log_in(password)
+            with user.following() as process:
+                assert b"copied 1 record" in process.stdout.readline(), process.communicate()
+                producer.send(user.topic, b"b")
+                closed.kill(admin.describe_topic(user.topic).partitions[0].leader_node_id)
+                producer.send(user.topic, b"c")
+                until(lambda: process.poll() or b"c" in user.values(), "it goes on")
+                assert process.poll() is None, process.communicate()
+        assert user.unread("g") == [b"a", b"b", b"c"]
+    finally:
+        closed.kill_all()

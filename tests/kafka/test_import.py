@@ -10,6 +10,8 @@ from threading import Event
 
 import confluent_kafka as kafka
 import pytest
+from aiokafka import AIOKafkaProducer
+from aiokafka.record.default_records import _DefaultRecordBatchBuilderPy
 
 from streamlog.cli.imports import partition_copy
 from streamlog.cli.imports.source import kafka_admin
@@ -114,6 +116,26 @@ def test_records_beyond_the_limits(user):
     assert all(f"skipped offset {offset} " in notes for offset in (1, 2, 3))
     assert user.values() == [large, b"last"]
     assert user.unread("g") == [b"last"]
+
+
+def test_no_timestamp_and_a_header_that_is_not_text(user, real_kafka, monkeypatch):
+    class Latin(str):
+        def encode(self, *_, **__):
+            return b"\xff"
+
+    async def send():
+        async with AIOKafkaProducer(bootstrap_servers=real_kafka) as producer:
+            await producer.send_and_wait(user.topic, b"bad", headers=[(Latin(), b"")])
+            await producer.send_and_wait(user.topic, b"timeless", timestamp_ms=-1)
+
+    for module in ("producer", "message_accumulator"):
+        builder = f"aiokafka.producer.{module}.DefaultRecordBatchBuilder"
+        monkeypatch.setattr(builder, _DefaultRecordBatchBuilderPy)
+    user.create()
+    asyncio.run(send())
+    assert "skipped offset 0" in user.run("--skip-invalid")["notes"]
+    (record,) = user.records()
+    assert record.timestamp_ms > 0
 
 
 def test_kills_and_takeovers_under_traffic(real_kafka, tmp_path):

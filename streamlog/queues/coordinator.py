@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Sequence
+from copy import deepcopy
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -12,6 +14,7 @@ from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Clock, Random
+from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.transport.tasks import TaskOwner
 from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.cluster.cluster import Cluster
@@ -23,7 +26,7 @@ from streamlog.model.internal_topics import QUEUES
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.queues.core.definition import bound_topics, checked, named_topics
-from streamlog.queues.core.state import QueueMachine, QueueState, State, change_of
+from streamlog.queues.core.state import QueueMachine, QueueState, State, change_of, key_of
 from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.queue import Queue
@@ -32,6 +35,8 @@ from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
 from streamlog.v1 import queue_service_pb2 as pb
 
 RESTART_S: Final = 0.5
+IDS_PER_RECOVERY: Final = 1 << 48
+"""Workers may hold receipts for message ids that a forced recovery has forgotten."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -118,6 +123,9 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
 
     def begin(self) -> Leading:
         def make(stored: QueueState) -> Queue:
+            head, first_id = deepcopy(stored.head), recovery_epoch_of(self.term) * IDS_PER_RECOVERY
+            head.next_message_id = max(head.next_message_id, first_id)
+            stored = replace(stored, head=head)
             return Queue(stored, self.execute, self._logs, self._clock, self._random)
 
         return Leading(lambda: self.state, make, self._logs)
@@ -143,6 +151,9 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             queue_id=self._random.getrandbits(64),
             revision=1,
             created_at_ms=self._clock.wall_ms(),
+            recovery_epochs={
+                key_of(at): len(each) for at, each in self._logs.recoveries.items() if at in ends
+            },
         )
         change = change_of(head, {at: (end,) * PRIORITIES for at, end in ends.items()}, {}, {})
         change.definition.CopyFrom(definition)

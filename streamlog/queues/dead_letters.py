@@ -59,6 +59,7 @@ class DeadLetters:
                 elif self.waiting:
                     await self._begin_batch()
                 else:
+                    self.problem = ""
                     self._due.clear()
                     await self._due.wait()
                     continue
@@ -91,7 +92,7 @@ class DeadLetters:
         letters = [self._letter(i, r) for i, r in zip(ids, records, strict=True) if r is not None]
         if letters:
             await self._logs.append(queue.head.outbox, letters)
-        for id_ in ids:
+        for id_ in list(queue.open.by_phase[SENDING]):  # A forced recovery may have closed some.
             queue.open.close(id_)
         queue.counted.update(dead_letters=len(letters), deleted=len(ids) - len(letters))
 

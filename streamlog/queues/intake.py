@@ -18,7 +18,7 @@ from streamlog.model.record_filter import passes
 from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.state import Message, PartitionId
+from streamlog.queues.core.state import Message, PartitionId, key_of
 from streamlog.queues.logs import Batch, Logs
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
@@ -68,6 +68,8 @@ class Intake:
         for topic_id in dict.fromkeys(at[0] for at in queue.cursors if at[0] not in self._filters):
             if view.topic_by_id(topic_id) or self._logs.is_deleted(topic_id):
                 self._forget(topic_id)
+        for partition in queue.cursors:
+            self.follow_recovery(partition)
         top = queue.config.priority_levels - 1
         levels = [*(range(n, n + 1) for n in range(top)), range(top, PRIORITIES)]
         before, self._readers = self._readers, {}
@@ -79,6 +81,18 @@ class Intake:
             )
         for task in filter(None, before.values()):
             task.cancel()
+
+    def follow_recovery(self, partition: PartitionId) -> None:
+        """Go back to where a forced recovery has cut the log, if there was one."""
+        queue, recoveries = self._queue, self._logs.recoveries.get(partition, ())
+        epoch = queue.head.recovery_epochs.get(key_of(partition), 0)
+        if epoch > len(recoveries):
+            self._logs.evict(partition)
+        elif epoch < len(recoveries) and partition in queue.cursors:
+            queue.head.recovery_epochs[key_of(partition)] = len(recoveries)
+            self._count_deleted(queue.rewind(partition, recoveries[epoch]))
+            self.ends.pop(partition, None)
+            self._on_read()
 
     def look_for_room(self) -> None:
         """After messages were leased or closed."""
@@ -103,6 +117,7 @@ class Intake:
         queue.drop(id_ for id_, each in queue.open.messages.items() if each.topic_id == topic_id)
         for partition in [each for each in queue.cursors if each[0] == topic_id]:
             queue.move(partition, ())
+            queue.head.recovery_epochs.pop(key_of(partition), None)
             self.ends.pop(partition, None)
             self.problems.pop(partition, None)
 
@@ -135,13 +150,16 @@ class Intake:
         if self._logs.cached(partition, offset):
             return
         start, self.ends[partition] = await self._logs.load(partition, offset)
-        if offset and (deleted := start - min(self._queue.cursors[partition])) > 0:
+        if (lowest := min(self._queue.cursors[partition])) < start:
+            self._count_deleted(start - lowest if lowest else 0)
+            self._advance(partition, range(PRIORITIES), start)
+
+    def _count_deleted(self, deleted: int) -> None:
+        if deleted:
             self._queue.counted["deleted"] += deleted
             _LOG.warning(
                 "queue_records_deleted", extra={"queue": self._queue.head.name, "count": deleted}
             )
-        if offset < start:
-            self._advance(partition, range(PRIORITIES), start)
 
     def _take_turn(self, partition: PartitionId, level: range) -> None:
         offset, now = self._position(partition, level), self._now()

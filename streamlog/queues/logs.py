@@ -2,13 +2,16 @@
 
 Decoded batches are kept for a while, so a record is read once between its arrival and its delivery, also
 for several queues.
+
+A forced recovery gives offsets anew. Invariant: the cache has only batches of the newest recovery epoch
+that is known here, and `on_recovery` is called before anything of a newer one is handed out.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -16,6 +19,7 @@ from sortedcontainers import SortedList
 
 from replication.errors import OffsetOutOfRange
 from replication.ports import Clock, Worker
+from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset
 from streamlog.broker.broker import Broker
 from streamlog.broker.partition import Partition
@@ -46,6 +50,7 @@ DECODED_BYTES: Final = 1 << 20
 """Of one read; a first batch may be larger."""
 BATCH_OVERHEAD_BYTES: Final = 1_500
 RECORD_OVERHEAD_BYTES: Final = 100
+OUTBOXES_MAX: Final = 10_000
 _STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
@@ -83,6 +88,12 @@ class Logs:
         self._places: SortedList[tuple[int, int, int]] = SortedList()
         self._cached_bytes = 0
         self._decompressor = new_decompressor()
+        self.recoveries: dict[PartitionId, Sequence[int]] = {}
+        """Of those that had any; see ReadResponse."""
+        self.on_recovery: dict[Callable[[PartitionId], None], None] = {}
+        self._recoveries_heard = 0
+        self._outbox_epochs: dict[int, int] = {}
+        """The last that was given, by producer id."""
         calls.register("Read", ReadRequest, self._serve_read)
         calls.register("Append", AppendRequest, self._serve_append)
 
@@ -95,7 +106,12 @@ class Logs:
 
     async def end(self, partition: PartitionId) -> int:
         """At or above all that was acknowledged before the call."""
-        return (await self._calls.call(partition, "Read", ReadRequest(), ReadResponse)).end
+        return (await self._read(partition, None)).end
+
+    def evict(self, partition: PartitionId) -> None:
+        """All its batches from the cache."""
+        for place in list(self._places.irange((*partition, 0), (*partition, 1 << 64))):
+            self._evict(place)
 
     def cached(self, partition: PartitionId, offset: int) -> Batch | None:
         """The batch that has the offset."""
@@ -108,11 +124,12 @@ class Logs:
     async def load(self, partition: PartitionId, offset: int) -> tuple[int, int]:
         """Wait until the log has the offset; returns its start and end. If the offset is between them,
         it is `cached` until the caller awaits again."""
-        read = await self._calls.call(partition, "Read", ReadRequest(offset=offset), ReadResponse)
+        heard = self._recoveries_heard
+        read = await self._read(partition, offset)
+        if heard != self._recoveries_heard:  # Any offset that the caller holds may be void.
+            raise unavailable("a partition was recovered by force")
         while self._cached_bytes > CACHE_BYTES:
-            place, oldest = self._cache.popitem(last=False)
-            self._places.remove(place)
-            self._cached_bytes -= oldest.size_bytes
+            self._evict(next(iter(self._cache)))
         frames, room = read.frames, DECODED_BYTES
         for position, header in format_.iterate_frames(frames):
             if (room := room - header.uncompressed_bytes) < 0 and position:
@@ -142,13 +159,17 @@ class Logs:
         return found
 
     async def next_outbox(self, before: Outbox, to: PartitionId) -> Outbox:
-        """For a new batch; commit it before `append`, and only when the last batch is stored."""
-        outbox = Outbox(topic_id=to[0], partition=to[1], epoch=before.epoch % SEQUENCE_MAX + 1)
-        is_new = outbox.epoch == 1
-        outbox.producer_id = (
-            await self._cluster.allocate_producer_id() if is_new else before.producer_id
-        )
-        return outbox
+        """For a new batch; commit it before `append`, and only when the last batch is stored.
+
+        Only the process that got a producer id counts its epochs on: a forced recovery puts `before` back.
+        """
+        producer_id, epoch = before.producer_id, before.epoch + 1
+        if self._outbox_epochs.pop(producer_id, None) != before.epoch or epoch > SEQUENCE_MAX:
+            producer_id, epoch = await self._cluster.allocate_producer_id(), 1
+        if len(self._outbox_epochs) >= OUTBOXES_MAX:
+            del self._outbox_epochs[next(iter(self._outbox_epochs))]
+        self._outbox_epochs[producer_id] = epoch
+        return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
 
     async def append(self, outbox: Outbox, records: Sequence[Record]) -> None:
         """Store the batch unless it is stored. `timestamp_delta_ms` of the records is their time."""
@@ -157,6 +178,23 @@ class Logs:
         )
         to = outbox.topic_id, outbox.partition
         await self._calls.call(to, "Append", request, AppendResponse)
+
+    async def _read(self, partition: PartitionId, offset: int | None) -> ReadResponse:
+        request = ReadRequest(offset=offset, recovery_epoch=len(self.recoveries.get(partition, ())))
+        read = await self._calls.call(partition, "Read", request, ReadResponse)
+        if (news := len(read.recoveries) - len(self.recoveries.get(partition, ()))) < 0:
+            raise unavailable("a forced recovery has left the partition's leader behind")
+        if news:
+            self.recoveries[partition] = tuple(read.recoveries)
+            self._recoveries_heard += 1
+            self.evict(partition)
+            for tell in self.on_recovery:
+                tell(partition)
+        return read
+
+    def _evict(self, place: tuple[int, int, int]) -> None:
+        self._places.remove(place)
+        self._cached_bytes -= self._cache.pop(place).size_bytes
 
     def _decoded(self, header: format_.BatchHeader, payload: bytes) -> Batch:
         if header.control:
@@ -169,14 +207,15 @@ class Logs:
     # At the leader of a partition.
 
     async def _serve_read(self, partition: Partition, request: ReadRequest) -> ReadResponse:
-        if not request.HasField("offset"):
-            return ReadResponse(end=await partition.last_offset(), start=partition.start)
+        epoch = recovery_epoch_of(partition.group.term)
+        if not request.HasField("offset") or request.recovery_epoch != epoch:
+            return _response(partition, await partition.last_offset())
         try:
             await _until_readable(partition, Offset(request.offset))
             frames = await self._frames(partition, Offset(request.offset))
         except OffsetOutOfRange:  # Only a leader that a majority confirms may say so.
             return await self._serve_read(partition, ReadRequest())
-        return ReadResponse(start=partition.start, end=partition.readable_end, frames=frames)
+        return _response(partition, partition.readable_end, frames)
 
     async def _frames(self, partition: Partition, offset: Offset) -> bytes:
         budget, conversions = self._broker.fetch_budget, self._broker.conversions
@@ -205,6 +244,15 @@ class Logs:
 
 
 _NO_RECORDS: Final[Sequence[Record]] = ()
+
+
+def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadResponse:
+    log = partition.log
+    recoveries = [
+        next((first for term, first in log.terms if recovery_epoch_of(term) > epoch), log.start.end)
+        for epoch in range(recovery_epoch_of(log.end.term))
+    ]
+    return ReadResponse(start=partition.start, end=end, frames=frames, recoveries=recoveries)
 
 
 async def _until_readable(partition: Partition, offset: Offset) -> None:

@@ -21,7 +21,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
 from streamlog.queues.core.definition import altered, bound_topics, check_range, named_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
-from streamlog.queues.core.state import DELAYED, LEASED, READY, QueueState
+from streamlog.queues.core.state import DELAYED, LEASED, READY, PartitionId, QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
 from streamlog.queues.leader_calls import unavailable
@@ -29,6 +29,7 @@ from streamlog.queues.logs import Logs
 from streamlog.queues.topics import ends_of, require_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.v1 import queue_service_pb2 as pb
+from streamlog.v1.record_pb2 import Record
 
 RECEIVERS_MAX: Final = 10_000
 ROUND_MESSAGES: Final = 2_000
@@ -87,11 +88,13 @@ class Queue:
     async def run(self) -> None:
         """Until it is deleted, or a change is not taken. Raises what kept one from being committed."""
         try:
+            self._logs.on_recovery[self._intake.follow_recovery] = None
             self.follow_topics()
             self._tasks.start(self._dead_letters.run(), "dead letters")
             while await self._round():
                 await self._until_due()
         finally:
+            del self._logs.on_recovery[self._intake.follow_recovery]
             self._has_ended = True
             for event in (*self._awaited.values(), *(each.served for each in self._receivers)):
                 event.set()
@@ -138,11 +141,11 @@ class Queue:
             return pb.ReceiveResponse()
         granted, queue_id = leases[0][2], self._queue.head.queue_id
         await self._commit(granted.lease)
-        records = await self._logs.records([message for _, message, _ in leases])
+        records = await self._records(leases)
         waited_ms = int(receiver.leased_at_ms - came_ms)
         response = pb.ReceiveResponse(lease_ms=granted.duration_ms, waited_ms=waited_ms)
-        for (id_, message, delivery), record in zip(leases, records, strict=True):
-            topic = self._logs.view.topic_by_id(message.topic_id)
+        for id_, message, delivery in (each for each in leases if each[0] in records):
+            record, topic = records[id_], self._logs.view.topic_by_id(message.topic_id)
             if record is None or topic is None:
                 self._queue.counted["deleted"] += self._queue.drop([id_])
                 self._due.set()
@@ -158,6 +161,24 @@ class Queue:
                 first_delivered_at_ms=delivery.first_at_ms,
             )
         return response
+
+    async def _records(self, leases: Iterable[Lease]) -> dict[int, Record | None]:
+        """By message id. Those of a partition that can not be read go back, and hold up no others."""
+        by_partition: dict[PartitionId, list[Lease]] = {}
+        for each in leases:
+            by_partition.setdefault(each[1][:2], []).append(each)
+        records: dict[int, Record | None] = {}
+        failure = None
+        for part in by_partition.values():
+            held = {id_: message for id_, message, _ in part if id_ in self._queue.open.messages}
+            try:
+                records.update(zip(held, await self._logs.records([*held.values()]), strict=True))
+            except StreamlogError as error:
+                failure = error
+                self._release(part, UNREADABLE_MS)
+        if failure and not records:
+            raise failure
+        return records
 
     def _release(self, leases: Iterable[Lease], delay_ms: int) -> None:
         how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
@@ -201,9 +222,9 @@ class Queue:
         if self._queue.definition is not before:
             raise unavailable(f"queue {self.name} was altered meanwhile")
         self._queue.redefine(after)
+        self.follow_topics()
         for partition, end in ends.items():
             self._queue.move(partition, (end,) * limits.PRIORITIES)
-        self.follow_topics()
         await self._commit()
         return pb.AlterQueueResponse(definition=after)
 

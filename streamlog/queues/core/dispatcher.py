@@ -10,8 +10,8 @@
 | DELAYED | READY | the delay ends |
 | DEAD | SENDING, closed | it is stored as a dead letter |
 
-Invariant: leases run on the monotonic clock. A new dispatcher grants each its whole length again, but no
-more than CLOCK_MARGIN_MS beyond its end by the wall clock.
+Invariant: leases and delays run on the monotonic clock. A new dispatcher grants each its whole length
+again, but no more than CLOCK_MARGIN_MS beyond what is left of it by the wall clock.
 """
 
 from __future__ import annotations
@@ -70,8 +70,7 @@ class Dispatcher:
         for id_ in stored.messages:
             delivery = self.open.delivery(id_)
             if delivery.phase in (LEASED, DELAYED):
-                left_ms = max(0, delivery.until_ms - now.wall_ms)
-                left_ms += CLOCK_MARGIN_MS if delivery.phase == LEASED else 0
+                left_ms = max(0, delivery.until_ms - now.wall_ms) + CLOCK_MARGIN_MS
                 self.open.set_timer(id_, now.monotonic_ms + min(left_ms, delivery.duration_ms))
             elif delivery.phase == READY:
                 self._watch_expiry(id_, now)
@@ -108,6 +107,14 @@ class Dispatcher:
         self.cursors[partition] = self._moved[partition] = offsets
         if not offsets:
             del self.cursors[partition]
+
+    def rewind(self, partition: PartitionId, end: int) -> int:
+        """What the log had from `end` on is lost; returns how many open messages were."""
+        self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
+        lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
+        for id_ in lost:
+            self.open.close(id_)
+        return len(lost)
 
     def admit(self, message: Message, now: Now) -> None:
         """A record that was read."""

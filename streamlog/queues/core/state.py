@@ -32,6 +32,11 @@ PartitionId = tuple[int, int]
 """A topic's id and a number."""
 
 
+def key_of(partition: PartitionId) -> str:
+    """In `QueueHead.recovery_epochs`."""
+    return f"{partition[0]}/{partition[1]}"
+
+
 class Message(NamedTuple):
     """What must be known of a record without reading it again."""
 

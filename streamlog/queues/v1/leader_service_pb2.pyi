@@ -48,20 +48,24 @@ class ForwardedAnswer(_message.Message):
     def __init__(self, response: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("offset",)
+    __slots__ = ("offset", "recovery_epoch")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     offset: int
-    def __init__(self, offset: _Optional[int] = ...) -> None: ...
+    recovery_epoch: int
+    def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("start", "end", "frames")
+    __slots__ = ("start", "end", "frames", "recoveries")
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     FRAMES_FIELD_NUMBER: _ClassVar[int]
+    RECOVERIES_FIELD_NUMBER: _ClassVar[int]
     start: int
     end: int
     frames: bytes
-    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ...) -> None: ...
+    recoveries: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
     __slots__ = ("producer_id", "epoch", "records")

@@ -71,7 +71,14 @@ class Outbox(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class QueueHead(_message.Message):
-    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox")
+    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs")
+    class RecoveryEpochsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUE_ID_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -79,6 +86,7 @@ class QueueHead(_message.Message):
     NEXT_MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     TOTALS_FIELD_NUMBER: _ClassVar[int]
     OUTBOX_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue_id: int
     revision: int
@@ -86,7 +94,8 @@ class QueueHead(_message.Message):
     next_message_id: int
     totals: _queue_service_pb2.QueueTotals
     outbox: Outbox
-    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ...) -> None: ...
+    recovery_epochs: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
     __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted")

@@ -34,7 +34,7 @@ class Command:
 class Group:
     """Commands below one name, in the order of the help."""
 
-    def __init__(self, name: str, help_line: str, *commands: Command) -> None:
+    def __init__(self, name: str, help_line: str, *commands: Command | Group) -> None:
         self._name, self._help_line, self._commands = name, help_line, commands
 
     def register(self, application: typer.Typer) -> None:

@@ -84,6 +84,7 @@ if TYPE_CHECKING:
     )
     from streamlog.client.queues.admin import QueueDescription, QueueTotals
     from streamlog.client.queues.bindings import Binding, HeaderCondition
+    from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter
     from streamlog.client.queues.message import Message
     from streamlog.client.queues.queue import Queue
     from streamlog.client.reading import Reading, ReadingProgress
@@ -124,6 +125,8 @@ __all__ = [
     "ConsumerRecord",
     "DamagedRange",
     "DataCorrupt",
+    "DeadLetter",
+    "DeadLetterFilter",
     "DeliveryTimedOut",
     "GroupDescription",
     "GroupFinding",
@@ -205,6 +208,7 @@ _LOADED_LATE: Final = (
     ".operate.operations",
     ".queues.bindings",
     ".queues.admin",
+    ".queues.dead_letter",
     ".splits",
     ".reading",
     ".client",

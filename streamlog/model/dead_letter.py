@@ -8,7 +8,7 @@ that any client can read them. `docs/formats.md` is their document.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 PREFIX: Final = "streamlog.dlq."
 QUEUE_HEADER: Final = PREFIX + "queue"
@@ -16,6 +16,13 @@ TIMESTAMP_HEADER: Final = PREFIX + "timestamp_ms"
 """Only a queue's dead letters have these two; their own timestamp is when they were given up."""
 ERROR_CHARACTERS_MAX: Final = 1_000
 """Of the header `error`; what is longer is cut off."""
+_NUMBERS: Final = {
+    "partition": range(1 << 31),
+    "offset": range(1 << 63),
+    "timestamp_ms": range(-1 << 62, 1 << 62),
+    "attempts": range(1 << 32),
+    "time_ms": range(1 << 47),
+}
 
 Header = tuple[str, bytes | None]
 
@@ -43,3 +50,28 @@ def dead_letter_headers(
     kept = (header for header in own if not header[0].startswith(PREFIX))
     added = ((PREFIX + name, text.encode(errors="replace")) for name, text in told.items())
     return (*kept, *added)
+
+
+class Origin(NamedTuple):
+    """What the headers of a queue's dead letter say."""
+
+    topic: str
+    error: str
+    partition: int
+    offset: int
+    timestamp_ms: int
+    attempts: int
+    died_at_ms: int
+
+
+def origin_of(headers: Iterable[Header], queue: str) -> Origin | None:
+    """None unless they are as this queue writes them: others may write to its dead-letter topic."""
+    told = {name[len(PREFIX) :]: value or b"" for name, value in headers if name.startswith(PREFIX)}
+    if told.get("queue") != queue.encode():
+        return None
+    try:
+        numbers = {name: int(told[name]) for name in _NUMBERS}
+        origin = Origin(told["topic"][:255].decode(), told["error"].decode(), *numbers.values())
+    except (KeyError, ValueError):
+        return None
+    return origin if all(numbers[name] in each for name, each in _NUMBERS.items()) else None

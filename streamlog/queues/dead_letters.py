@@ -19,6 +19,7 @@ from streamlog.model.record_set import HEADERS_MAX
 from streamlog.queues.core.dispatcher import Dispatcher
 from streamlog.queues.core.state import DEAD, SENDING
 from streamlog.queues.logs import Logs
+from streamlog.queues.redrive import as_delivered
 from streamlog.v1.record_pb2 import Record
 
 BATCH_RECORDS: Final = 250
@@ -100,14 +101,16 @@ class DeadLetters:
         """Without the record's id, expiry and age, which would act again."""
         message, delivery = self._queue.open.messages[id_], self._queue.open.delivery(id_)
         topic = self._logs.view.topic_by_id(message.topic_id)
+        name = topic.name if topic else ""
+        name, partition, offset, _ = as_delivered(self._queue, name, message, record)
         headers = dead_letter_headers(
             (
                 (each.name, each.value if each.HasField("value") else None)
                 for each in record.headers
             ),
-            topic=topic.name if topic else "",
-            partition=message.partition,
-            offset=message.offset,
+            topic=name,
+            partition=partition,
+            offset=offset,
             attempts=delivery.attempts,
             error=delivery.error,
             time_ms=self._clock.wall_ms(),

@@ -179,7 +179,7 @@ class Intake:
         cursor = queue.cursors[partition]
         records = batch.records[offsets.start - base : offsets.stop - base]
         for offset, record in enumerate(records, start=offsets.start):
-            priority = _priority_of(record)
+            priority = priority_of(record)
             if priority not in level or offset < cursor[priority]:
                 continue
             if filters and not any(passes(each, record) for each in filters):
@@ -212,7 +212,8 @@ def message_of(
     )
 
 
-def _priority_of(record: Record) -> int:
+def priority_of(record: Record) -> int:
+    """By its header; 0 without one."""
     for header in record.headers:
         if header.name == PRIORITY_HEADER and (digits := header.value[:9]).isdigit():
             return min(int(digits), PRIORITIES - 1)

@@ -26,6 +26,7 @@ from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
 from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
+from streamlog.queues.redrive import Redrive, as_delivered
 from streamlog.queues.topics import ends_of, require_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.v1 import queue_service_pb2 as pb
@@ -71,6 +72,7 @@ class Queue:
         self._due, self._has_read = asyncio.Event(), asyncio.Event()
         self._intake = Intake(self._queue, logs, self._tasks, self._now, self._on_read)
         self._dead_letters = DeadLetters(self._queue, logs, clock, self._commit)
+        self._redrive = Redrive(self._queue, logs, self._now)
         self._receivers: dict[_Receiver, None] = {}
         self._committed, self._committed_at_ms = stored.head.revision, -inf
         self._awaited: dict[int, asyncio.Event] = {}
@@ -89,12 +91,14 @@ class Queue:
         """Until it is deleted, or a change is not taken. Raises what kept one from being committed."""
         try:
             self._logs.on_recovery[self._intake.follow_recovery] = None
+            self._logs.on_recovery[self._redrive.follow_recovery] = None
             self.follow_topics()
             self._tasks.start(self._dead_letters.run(), "dead letters")
             while await self._round():
                 await self._until_due()
         finally:
             del self._logs.on_recovery[self._intake.follow_recovery]
+            del self._logs.on_recovery[self._redrive.follow_recovery]
             self._has_ended = True
             for event in (*self._awaited.values(), *(each.served for each in self._receivers)):
                 event.set()
@@ -103,6 +107,7 @@ class Queue:
     def follow_topics(self) -> None:
         """The cluster's metadata has changed."""
         self._intake.follow_topics()
+        self._redrive.follow_topics()
         self._due.set()
 
     # Calls of workers.
@@ -150,13 +155,20 @@ class Queue:
                 self._queue.counted["deleted"] += self._queue.drop([id_])
                 self._due.set()
                 continue
+            name, partition, offset, original = as_delivered(
+                self._queue, topic.name, message, record
+            )
+            if original is not record and name not in self.topics:  # Unbound since its redrive.
+                self._queue.drop([id_])
+                self._due.set()
+                continue
             response.messages.add(
                 receipt=_RECEIPT.pack(queue_id, id_, delivery.lease),
-                topic=topic.name,
-                partition=message.partition,
-                offset=message.offset,
+                topic=name,
+                partition=partition,
+                offset=offset,
                 timestamp_ms=message.timestamp_ms,
-                record=record,
+                record=original,
                 deliveries=delivery.attempts,
                 first_delivered_at_ms=delivery.first_at_ms,
             )
@@ -243,12 +255,19 @@ class Queue:
         await self._commit()
         return pb.DeleteQueueResponse()
 
-    async def describe(self, _: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
+    async def resolve(self, request: pb.ResolveDeadLettersRequest) -> pb.ResolveDeadLettersResponse:
+        """See the proto file."""
+        response = await self._redrive.resolve(request)
+        await self._commit()
+        return response
+
+    async def describe(self, request: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
         """See the proto file."""
         await self._catch_up()
+        resolved = await self._redrive.describe() if request.with_resolved else None
         self._queue.tick(self._now())
         await self._commit()
-        return pb.DescribeQueueResponse(queue=self.description())
+        return pb.DescribeQueueResponse(queue=self.description(), resolved=resolved)
 
     def description(self) -> pb.QueueDescription:
         """As it is in memory."""

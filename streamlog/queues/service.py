@@ -48,6 +48,7 @@ _METHODS: Final = {
     "AlterQueue": _Method(pb.AlterQueueRequest, Queue.alter, reads_topics=True),
     "DeleteQueue": _Method(pb.DeleteQueueRequest, Queue.delete),
     "PurgeQueue": _Method(pb.PurgeQueueRequest, Queue.purge),
+    "ResolveDeadLetters": _Method(pb.ResolveDeadLettersRequest, Queue.resolve),
     "DescribeQueue": _Method(pb.DescribeQueueRequest, Queue.describe),
     "Receive": _Method(pb.ReceiveRequest, Queue.receive, reads_topics=True),
     "Settle": _Method(pb.SettleRequest, Queue.settle, reads_topics=True),

@@ -210,16 +210,20 @@ class PurgeQueueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class DescribeQueueRequest(_message.Message):
-    __slots__ = ("queue",)
+    __slots__ = ("queue", "with_resolved")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    WITH_RESOLVED_FIELD_NUMBER: _ClassVar[int]
     queue: str
-    def __init__(self, queue: _Optional[str] = ...) -> None: ...
+    with_resolved: bool
+    def __init__(self, queue: _Optional[str] = ..., with_resolved: bool = ...) -> None: ...
 
 class DescribeQueueResponse(_message.Message):
-    __slots__ = ("queue",)
+    __slots__ = ("queue", "resolved")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    RESOLVED_FIELD_NUMBER: _ClassVar[int]
     queue: QueueDescription
-    def __init__(self, queue: _Optional[_Union[QueueDescription, _Mapping]] = ...) -> None: ...
+    resolved: ResolvedDeadLetters
+    def __init__(self, queue: _Optional[_Union[QueueDescription, _Mapping]] = ..., resolved: _Optional[_Union[ResolvedDeadLetters, _Mapping]] = ...) -> None: ...
 
 class ListQueuesRequest(_message.Message):
     __slots__ = ("prefix",)
@@ -302,3 +306,51 @@ class SettleResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedScalarFieldContainer[SettleResult]
     def __init__(self, results: _Optional[_Iterable[_Union[SettleResult, str]]] = ...) -> None: ...
+
+class OffsetRanges(_message.Message):
+    __slots__ = ("bounds",)
+    BOUNDS_FIELD_NUMBER: _ClassVar[int]
+    bounds: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, bounds: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class ResolvedDeadLetters(_message.Message):
+    __slots__ = ("topic", "topic_id", "partitions")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    topic_id: int
+    partitions: _containers.RepeatedCompositeFieldContainer[OffsetRanges]
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[OffsetRanges, _Mapping]]] = ...) -> None: ...
+
+class DeadLetterPlace(_message.Message):
+    __slots__ = ("offset", "others_before")
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    OTHERS_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    others_before: int
+    def __init__(self, offset: _Optional[int] = ..., others_before: _Optional[int] = ...) -> None: ...
+
+class ResolveDeadLettersRequest(_message.Message):
+    __slots__ = ("queue", "topic", "topic_id", "partition", "letters", "redrive")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    LETTERS_FIELD_NUMBER: _ClassVar[int]
+    REDRIVE_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    topic: str
+    topic_id: int
+    partition: int
+    letters: _containers.RepeatedCompositeFieldContainer[DeadLetterPlace]
+    redrive: bool
+    def __init__(self, queue: _Optional[str] = ..., topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., letters: _Optional[_Iterable[_Union[DeadLetterPlace, _Mapping]]] = ..., redrive: bool = ...) -> None: ...
+
+class ResolveDeadLettersResponse(_message.Message):
+    __slots__ = ("taken", "resolved")
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
+    RESOLVED_FIELD_NUMBER: _ClassVar[int]
+    taken: int
+    resolved: int
+    def __init__(self, taken: _Optional[int] = ..., resolved: _Optional[int] = ...) -> None: ...

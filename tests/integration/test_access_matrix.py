@@ -74,6 +74,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "AlterQueue": (DEFINE, DEFINED),
     "DeleteQueue": ("DELETE group billing", QUEUE),
     "PurgeQueue": ("DELETE group billing", QUEUE),
+    "ResolveDeadLetters": ("DELETE group billing, READ topic spare", {**QUEUE, "topic": "spare"}),
     "DescribeQueue": (SEE_GROUP, QUEUE),
     "ListQueues": (SEE_GROUP, {}),
     "Receive": (CONSUME, QUEUE),
@@ -111,6 +112,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
 }
 """Who may, and a request."""
 OF_THE_HANDLER = {
+    "ResolveDeadLetters": "INVALID_REQUEST",
     "RemoveNode": "NODE_IN_USE",
     "ForceRecoverPartition": "RECOVERY_REFUSED",
     "ForceRecoverMetadata": "RECOVERY_REFUSED",

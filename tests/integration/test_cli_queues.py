@@ -15,6 +15,7 @@ from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
 from streamlog.client.sync import Client
 from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
+from tests.fakes.node_processes import until
 
 
 class Desk:
@@ -111,3 +112,23 @@ def test_what_is_not_written_stays_and_a_terminal_gets_only_text(desk):
         assert desk.into(theirs, "receive @") == 0
         os.close(theirs)
         assert screen.read(99).strip() == rb"\x1b[2J\xff"
+
+
+def test_dead_letters_are_shown_chosen_and_resolved(desk):
+    desk("create @ -t @")
+    for key in (b"a", b"b", b"c"):
+        desk.send(b"\x1b" * 50, key, **{"\x1b": b"\x1b"})
+    queue = desk.client.queue(desk.name)
+    queue.reject(queue.receive(3, timeout_ms=0), "bad\x1b")
+    until(lambda: len(desk.json("dlq list @")) == 3, "dead letters")
+    id_ = desk.json("dlq list @ --key b --since -1h")[0]["id"]
+    for line in ("list @", f"show @ {id_}", "purge @ --dry-run -y", "redrive @ --dry-run"):
+        assert r"bad\x1b" in (shown := desk(f"dlq {line}"))
+        assert "\x1b" not in shown
+    desk.refuses("dlq purge @", "3 dead letters.*needs --yes")
+    desk.refuses("dlq purge @ -y --error ''", "is empty")
+    desk.refuses("dlq show @ 17", "like 0/17")
+    assert desk.json(f"dlq purge @ --id {id_} -y")["dead_letters"] == 1
+    desk.refuses(f"dlq show @ {id_}", "has no dead letter")
+    assert desk("dlq redrive @ --rate 50 -y").startswith("redrove 2 ")
+    assert desk("receive @ -n 9 -f %k") == "ac"

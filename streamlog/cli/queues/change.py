@@ -52,7 +52,7 @@ async def create(
         str, typer.Argument(metavar="QUEUE", help="1 to 200 characters of [a-zA-Z0-9._-].")
     ],
     topics: Annotated[list[str], _TOPIC],
-    key: Key = "",
+    key: Key = None,
     all_of: AllOf = None,
     any_of: AnyOf = None,
     none_of: NoneOf = None,
@@ -89,7 +89,7 @@ async def alter(
         typer.Option("--unset", metavar="KEY", help="Back to the default; may be repeated."),
     ] = None,
     topics: Annotated[list[str] | None, _TOPIC] = None,
-    key: Key = "",
+    key: Key = None,
     all_of: AllOf = None,
     any_of: AnyOf = None,
     none_of: NoneOf = None,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.queues import change, describe
+from streamlog.cli.queues import change, dead_letters, describe
 from streamlog.cli.queues.receive import receive
 
 QUEUE = Group(
@@ -41,6 +41,29 @@ QUEUE = Group(
         receive,
         "streamlog queue receive orders.work -n 10 -o json",
         "streamlog queue receive orders.work --then ack --timeout 60",
+    ),
+    Group(
+        "dlq",
+        "Dead letters: list, show, redrive, purge.",
+        Command(
+            "list",
+            dead_letters.list_letters,
+            "streamlog queue dlq list orders.work",
+            "streamlog queue dlq list orders.work --since -1h --key 'eu.#' -o json",
+        ),
+        Command("show", dead_letters.show, "streamlog queue dlq show orders.work 0/17"),
+        Command(
+            "redrive",
+            dead_letters.redrive,
+            "streamlog queue dlq redrive orders.work --error Timeout --dry-run",
+            "streamlog queue dlq redrive orders.work --rate 20 --yes",
+        ),
+        Command(
+            "purge",
+            dead_letters.purge,
+            "streamlog queue dlq purge orders.work --id 0/17",
+            "streamlog queue dlq purge orders.work --until -30d --yes",
+        ),
     ),
     Command("purge", change.purge, "streamlog queue purge orders.work --dry-run"),
     Command("delete", change.delete, "streamlog queue delete orders.work --yes"),

@@ -24,7 +24,7 @@ def _conditions(name: str, meaning: str) -> Any:
 
 
 Key = Annotated[
-    str,
+    str | None,
     typer.Option(
         "--key",
         metavar="PATTERN",
@@ -36,10 +36,10 @@ AnyOf = Annotated[list[str] | None, _conditions("any_of", "One of these must hol
 NoneOf = Annotated[list[str] | None, _conditions("none_of", "None of these may hold.")]
 
 
-def filter_of(key: str, *lists: list[str] | None) -> dict[str, Any]:
+def filter_of(key: str | None, *lists: list[str] | None) -> dict[str, Any]:
     """Arguments of a `Binding`, from the four options. Raises CommandFailed."""
     pairs = zip(_FLAGS, lists, strict=True)
-    return {"key": key, **{name: list(map(_condition, texts or ())) for name, texts in pairs}}
+    return {"key": key or "", **{name: list(map(_condition, texts or ())) for name, texts in pairs}}
 
 
 def filter_text(binding: Binding) -> str:

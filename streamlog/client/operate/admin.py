@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from typing import Final, Self
 
 from streamlog.client.arguments import (
@@ -32,6 +33,7 @@ from streamlog.client.connections.connection import (
 )
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
+from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
@@ -43,6 +45,7 @@ from streamlog.client.operate.operations import (
 )
 from streamlog.client.operate.views import view
 from streamlog.client.queues.admin import QueueOperations
+from streamlog.client.queues.redrive import DeadLetterOperations
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
@@ -260,7 +263,9 @@ class ClusterDescription:
     """That all nodes know; above `cluster_version`: `raise_cluster_version` may follow."""
 
 
-class Admin(ClusterOperations, GroupOperations, AccessOperations, QueueOperations):
+class Admin(
+    ClusterOperations, GroupOperations, AccessOperations, QueueOperations, DeadLetterOperations
+):
     """Administers topics, consumer groups, access and the cluster; an asynchronous context manager.
 
     Args:
@@ -300,6 +305,15 @@ class Admin(ClusterOperations, GroupOperations, AccessOperations, QueueOperation
     ) -> None:
         self._metadata = ClusterMetadata(
             bootstrap,
+            client_id=client_id,
+            policy=policy,
+            security=security,
+            environment=environment,
+        )
+        self._make_consumer = partial(
+            Consumer,
+            bootstrap,
+            below_start="earliest",
             client_id=client_id,
             policy=policy,
             security=security,

@@ -120,6 +120,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "AlterQueue": Rule(_DEFINE_QUEUE, each=_topic(_READ), usage=Usage.CHANGE),
         "DeleteQueue": _change(_group(_DELETE, "queue")),
         "PurgeQueue": _change(_group(_DELETE, "queue")),
+        "ResolveDeadLetters": _change(_group(_DELETE, "queue"), _topic(_READ, "topic")),
         "DescribeQueue": Rule((_group(_DESCRIBE, "queue"),)),
         "ListQueues": Rule(each=_group(_DESCRIBE)),
         "Receive": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),

@@ -33,6 +33,8 @@ from streamlog.queues.core.state import (
     Message,
     PartitionId,
     QueueState,
+    Resolved,
+    add_resolved,
     change_of,
 )
 from streamlog.queues.core.throttle import Throttle
@@ -60,12 +62,13 @@ class Dispatcher:
     def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
         self.head, self.definition = deepcopy(stored.head), stored.definition
         self.config = QueueConfig.from_overrides(self.definition.settings)
-        self.cursors = dict(stored.cursors)
+        self.cursors, self.resolved = dict(stored.cursors), dict(stored.resolved)
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
         self.counted: Counter[str] = Counter()
         """By the fields of the totals, since the last change."""
         self._random = random
         self._moved: dict[PartitionId, tuple[int, ...]] = {}
+        self._newly_resolved: dict[PartitionId, Resolved] = {}
         self._is_redefined = False
         for id_ in stored.messages:
             delivery = self.open.delivery(id_)
@@ -83,6 +86,8 @@ class Dispatcher:
         opened, deliveries, closed = self.open.take_changes()
         change = change_of(self.head, self._moved, opened, deliveries)
         change.closed.extend(closed)
+        add_resolved(change, self._newly_resolved)
+        self._newly_resolved.clear()
         if self._is_redefined:
             change.definition.CopyFrom(self.definition)
         self._moved, self.counted, self._is_redefined = {}, Counter(), False
@@ -110,7 +115,8 @@ class Dispatcher:
 
     def rewind(self, partition: PartitionId, end: int) -> int:
         """What the log had from `end` on is lost; returns how many open messages were."""
-        self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
+        if partition in self.cursors:
+            self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
         lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
         for id_ in lost:
             self.open.close(id_)
@@ -121,6 +127,12 @@ class Dispatcher:
         self.head.next_message_id = (id_ := self.head.next_message_id) + 1
         self.open.open(id_, message)
         self._watch_expiry(id_, now)
+
+    def resolve(self, partition: PartitionId, resolved: Resolved) -> None:
+        """Replace what is resolved of a partition of dead letters."""
+        self.resolved[partition] = self._newly_resolved[partition] = resolved
+        if not resolved.bounds:
+            del self.resolved[partition]
 
     def drop(self, ids: Iterable[int]) -> int:
         """Those that are open, unless they may be dead letters already; returns how many."""

@@ -66,6 +66,10 @@ class OpenMessages:
         wanted = len(at.offered) < READ_AHEAD and at.offered_bytes < READ_AHEAD_BYTES
         return wanted and at.open < self._share
 
+    def is_full(self, message: Message) -> bool:
+        """Its level has its share of max.open."""
+        return self._level_of(message).open >= self._share
+
     @property
     def has_offers(self) -> bool:
         """Something can be delivered."""

@@ -8,7 +8,7 @@ Invariant: a state and the protobuf messages in it are never changed.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -66,6 +66,13 @@ class Delivery(NamedTuple):
     error: str = ""
 
 
+class Resolved(NamedTuple):
+    """The offsets of a partition at which no dead letter is left; see `model.offset_ranges`."""
+
+    bounds: tuple[int, ...] = ()
+    recovery_epoch: int = 0
+
+
 Row = TypeVar("Row", Message, Delivery)
 Cursors = Mapping[PartitionId, tuple[int, ...]]
 """The next offset to read, for each priority."""
@@ -80,6 +87,7 @@ class QueueState:
     cursors: Cursors
     messages: dict[int, Message]
     deliveries: dict[int, Delivery]
+    resolved: Mapping[PartitionId, Resolved] = field(default_factory=dict)
 
     @cached_property
     def snapshot(self) -> bytes:
@@ -87,6 +95,7 @@ class QueueState:
         deliveries = dict(sorted(self.deliveries.items()))
         change = change_of(self.head, self.cursors, self.messages, deliveries)
         change.definition.CopyFrom(self.definition)
+        add_resolved(change, self.resolved)
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
 
 
@@ -153,6 +162,12 @@ def change_of(
     )
 
 
+def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, Resolved]) -> None:
+    """As it is stored."""
+    for (topic_id, number), each in sorted(resolved.items()):
+        change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
+
+
 def _changed(before: QueueState | None, change: QueueChange) -> QueueState:
     before = before or QueueState(change.head, change.definition, {}, {}, {})
     cursors = dict(before.cursors)
@@ -167,7 +182,12 @@ def _changed(before: QueueState | None, change: QueueChange) -> QueueState:
         messages.pop(id_, None)
         deliveries.pop(id_, None)
     definition = change.definition if change.HasField("definition") else before.definition
-    return QueueState(change.head, definition, cursors, messages, deliveries)
+    resolved = dict(before.resolved)
+    for told in change.resolved:
+        resolved[told.topic_id, told.partition] = Resolved(tuple(told.bounds), told.recovery_epoch)
+        if not told.bounds:
+            del resolved[told.topic_id, told.partition]
+    return QueueState(change.head, definition, cursors, messages, deliveries, resolved)
 
 
 def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:

@@ -58,6 +58,18 @@ class Cursor(_message.Message):
     offsets: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
+class Resolved(_message.Message):
+    __slots__ = ("topic_id", "partition", "bounds", "recovery_epoch")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    BOUNDS_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    bounds: _containers.RepeatedScalarFieldContainer[int]
+    recovery_epoch: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., bounds: _Optional[_Iterable[int]] = ..., recovery_epoch: _Optional[int] = ...) -> None: ...
+
 class Outbox(_message.Message):
     __slots__ = ("topic_id", "partition", "producer_id", "epoch")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
@@ -98,7 +110,7 @@ class QueueHead(_message.Message):
     def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
-    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted")
+    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved")
     HEAD_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CURSORS_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +118,7 @@ class QueueChange(_message.Message):
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     CLOSED_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
+    RESOLVED_FIELD_NUMBER: _ClassVar[int]
     head: QueueHead
     definition: _queue_service_pb2.QueueDefinition
     cursors: _containers.RepeatedCompositeFieldContainer[Cursor]
@@ -113,7 +126,8 @@ class QueueChange(_message.Message):
     deliveries: Deliveries
     closed: _containers.RepeatedScalarFieldContainer[int]
     deleted: bool
-    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ...) -> None: ...
+    resolved: _containers.RepeatedCompositeFieldContainer[Resolved]
+    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ...) -> None: ...
 
 class QueuesSnapshot(_message.Message):
     __slots__ = ("queues",)

@@ -38,6 +38,8 @@ DESTROY = {
     ("topic", "add-partitions"),
     ("queue", "delete"),
     ("queue", "purge"),
+    ("queue", "dlq", "purge"),
+    ("queue", "dlq", "redrive"),
     ("group", "delete"),
     ("group", "delete-offsets"),
     ("partition", "force-recover"),

@@ -70,6 +70,9 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
         f"{verb}_queue": (f"{verb.title()}Queue", "g")
         for verb in ("create", "alter", "delete", "purge", "describe")
     },
+    "list_dead_letters": ("DescribeQueue Fetch", "g"),
+    "purge_dead_letters": ("ResolveDeadLetters", "g"),
+    "redrive_dead_letters": ("ResolveDeadLetters", "g"),
     "list_queues": ("ListQueues",),
     "raise_cluster_version": ("RaiseClusterVersion",),
     "rebalance": ("Rebalance",),
@@ -166,6 +169,13 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
         await world.admin.reset_group_offsets("g", {PAIR: 1}, create=True)
     if "queue" in name:
         await world.admin.create_queue("g", **OPTIONS["create_queue"])
+    if "dead_letters" in name:
+        rights += RULE["ResolveDeadLetters"].needs[1:]
+        await world.admin.create_queue(
+            "g", topic="others", settings={"dead.letter.topic": "orders"}
+        )
+        await (await world.root.queue("g").receive())[0].reject()
+        await asyncio.sleep(1)
     if as_node:
         assert await carry_out(name, world.client(None, as_node=True), world.address) or not is_list
         return

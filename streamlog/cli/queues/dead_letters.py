@@ -1,0 +1,232 @@
+"""`streamlog queue dlq list`, `show`, `redrive` and `purge`."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.completion import QueueName
+from streamlog.cli.confirm import confirm
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import RATE_MAX, Yes, number_option
+from streamlog.cli.output import (
+    Output,
+    OutputOption,
+    aligned,
+    counted,
+    printable,
+    say,
+    table,
+    time_text,
+)
+from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
+from streamlog.cli.records.positions import TIMES, parse_time
+from streamlog.cli.records.printer import json_fields
+from streamlog.cli.target import Target
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin, DeadLetter
+
+PREVIEW_LETTERS: Final = 10
+CELL_CHARACTERS: Final = 40
+
+Limit = Annotated[int | None, number_option("-n", "--number", meaning="Only the oldest so many.")]
+Preview = Annotated[
+    bool, typer.Option("--dry-run", help="Count them and show the first; change nothing.")
+]
+Handler = Callable[..., Awaitable[None]]
+
+
+def _where(
+    *,
+    ids: Annotated[
+        list[str] | None, typer.Option("--id", metavar="ID", help="Only this; may be repeated.")
+    ] = None,
+    error: Annotated[
+        str | None, typer.Option("--error", metavar="TEXT", help="Only with this in their error.")
+    ] = None,
+    topic: Annotated[
+        str | None, typer.Option("--topic", "-t", metavar="TOPIC", help="Only from this topic.")
+    ] = None,
+    since: Annotated[
+        str | None, typer.Option(metavar="TIME", help=f"Only those that died since: {TIMES}.")
+    ] = None,
+    until: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Only those that died before.")
+    ] = None,
+    key: Key = None,
+    all_of: AllOf = None,
+    any_of: AnyOf = None,
+    none_of: NoneOf = None,
+) -> Any:
+    from streamlog.client import DeadLetterFilter
+
+    for flag, text in (("--error", error), ("--topic", topic), ("--key", key)):
+        if text == "":  # A script's unset variable must not choose all.
+            raise CommandFailed(f"{flag} is empty; leave it out to choose all", EXIT_USAGE)
+    return DeadLetterFilter(
+        ids=ids or None,
+        error=error or "",
+        topic=topic or "",
+        since=None if since is None else parse_time("--since", since),
+        until=None if until is None else parse_time("--until", until),
+        **filter_of(key, all_of, any_of, none_of),
+    )
+
+
+def _filtered(handler: Handler) -> Handler:
+    """With the options of `_where` in place of its parameter `where`."""
+    own = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
+    options = inspect.signature(_where, eval_str=True).parameters
+
+    @wraps(handler)
+    async def wrapped(**values: Any) -> None:
+        where = _where(**{name: values.pop(name) for name in options})
+        await handler(where=where, **values)
+
+    kept = (each for name, each in own.items() if name != "where")
+    wrapped.__signature__ = inspect.Signature([*kept, *options.values()])  # type: ignore[attr-defined]
+    return wrapped
+
+
+@_filtered
+async def list_letters(
+    admin: Admin,
+    where: Any,
+    queue: QueueName,
+    limit: Limit = 100,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """List a queue's dead letters, oldest first.
+
+    Those that were redriven or purged are left out. The table cuts long texts; JSON has them whole.
+    """
+    letters = await admin.list_dead_letters(queue, where=where, limit=limit)
+    text = _table(letters) if letters else "no dead letters found"
+    say(text, list(map(_content, letters)), output)
+    if len(letters) == limit:
+        typer.echo(f"note: stopped at {limit}; -n shows more", err=True)
+
+
+async def show(
+    admin: Admin,
+    queue: QueueName,
+    id_: Annotated[str, typer.Argument(metavar="ID", help="From 'streamlog queue dlq list'.")],
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Show one dead letter, whole."""
+    where = _where(ids=[id_])
+    if not (found := await admin.list_dead_letters(queue, where=where)):
+        raise CommandFailed(
+            f"{queue} has no dead letter {id_}; 'streamlog queue dlq list {queue}' shows those"
+            " that are neither redriven nor purged"
+        )
+    headers = [(f"header {name}", value) for name, value in found[0].headers]
+    lines = [*_cells(found[0]).items(), *headers]
+    text = aligned([list(map(_text, column)) for column in zip(*lines, strict=True)])
+    say(text, _content(found[0]), output)
+
+
+@_filtered
+async def redrive(
+    admin: Admin,
+    target: Target,
+    where: Any,
+    queue: QueueName,
+    limit: Limit = None,
+    rate: Annotated[
+        int | None, number_option("--rate", high=RATE_MAX, meaning="At most so many a second.")
+    ] = None,
+    yes: Yes = False,
+    dry_run: Preview = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Give dead letters back to the queue's workers.
+
+    Other readers of the topic do not get them again. Each is redriven once: after an interruption,
+    the same command goes on with the rest.
+    """
+    act = partial(admin.redrive_dead_letters, queue, where=where, per_second=rate)
+    first = partial(admin.list_dead_letters, queue, where=where)
+    await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
+
+
+@_filtered
+async def purge(
+    admin: Admin,
+    target: Target,
+    where: Any,
+    queue: QueueName,
+    limit: Limit = None,
+    yes: Yes = False,
+    dry_run: Preview = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Give dead letters up for good.
+
+    They are neither listed nor redriven any more. Their topic, which other queues may share, keeps
+    its records until retention or 'streamlog topic trim' deletes them.
+    """
+    act = partial(admin.purge_dead_letters, queue, where=where)
+    first = partial(admin.list_dead_letters, queue, where=where)
+    await _resolve("purge", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
+
+
+async def _resolve(
+    verb: str,
+    queue: str,
+    target: Target,
+    act: Callable[..., Awaitable[int]],
+    first: Callable[..., Awaitable[list[DeadLetter]]],
+    limit: int | None,
+    output: Output,
+    *,
+    yes: bool,
+    dry_run: bool,
+) -> None:
+    previews = dry_run or not yes
+    count = await act(limit=limit, validate_only=previews)
+    if previews and count:
+        if output is Output.TABLE and (letters := await first(limit=min(count, PREVIEW_LETTERS))):
+            typer.echo(_table(letters))
+        if not dry_run:
+            question = f"{verb} {counted(count, 'dead letter')} of {queue} at {target.bootstrap}?"
+            await confirm(question, yes=False)
+            count = await act(limit=count)  # Not those that died while the question stood.
+    done = f"would {verb}" if dry_run else {"redrive": "redrove", "purge": "purged"}[verb]
+    content = {"queue": queue, "dead_letters": count, "dry_run": dry_run}
+    say(f"{done} {counted(count, 'dead letter')} of {queue}", content, output)
+
+
+def _content(letter: Any) -> dict[str, Any]:
+    own = {name: getattr(letter, name) for name in ("id", "died_at_ms", "attempts", "error")}
+    return own | json_fields(letter)
+
+
+def _cells(letter: DeadLetter) -> dict[str, str | bytes | None]:
+    return {
+        "id": letter.id,
+        "died": time_text(letter.died_at_ms),
+        "from": f"{letter.topic}/{letter.partition}/{letter.offset}",
+        "attempts": str(letter.attempts),
+        "error": letter.error,
+        "key": letter.key,
+        "value": letter.value,
+    }
+
+
+def _table(letters: list[DeadLetter]) -> str:
+    def cut(name: str, value: str | bytes | None) -> str:
+        if name == "from" or value is None or len(value) <= CELL_CHARACTERS:
+            return _text(value)
+        return f"{_text(value[:CELL_CHARACTERS])}…"
+
+    return table([{k: cut(k, v) for k, v in _cells(each).items()} for each in letters])
+
+
+def _text(value: str | bytes | None) -> str:
+    return "-" if value is None else printable(value)

@@ -1,0 +1,170 @@
+"""A queue's dead letters: found by a scan of their topic, and resolved by the queue's coordinator."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from math import inf
+from typing import Final, NamedTuple
+
+from streamlog.client.arguments import OFFSET_MAX, check_range, check_text, whole_number
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter, letter_of
+from streamlog.client.records import TopicPartition
+from streamlog.client.scan import OffsetRange, Scan
+from streamlog.model import offset_ranges
+from streamlog.model.settings.queue import RESOLVE_LETTERS_MAX
+from streamlog.v1 import queue_service_pb2 as pb
+
+ALL: Final = DeadLetterFilter()
+CALLS_PER_SECOND: Final = 10
+"""Over so many a rate is spread."""
+
+
+class _Found(NamedTuple):
+    letter: DeadLetter
+    partition: int
+    place: pb.DeadLetterPlace
+
+
+class DeadLetterOperations:
+    """The part of `Admin` that is about the dead letters of queues."""
+
+    _metadata: ClusterMetadata
+    _make_consumer: Callable[[], Consumer]
+
+    async def list_dead_letters(
+        self, name: str, *, where: DeadLetterFilter = ALL, limit: int | None = 100
+    ) -> list[DeadLetter]:
+        """Those of a queue that pass `where` and were neither redriven nor purged, oldest first, up to
+        a `limit` (None: all). Raises QueueUnknown."""
+        resolved = await self._resolved(name, where, limit)
+        return [each.letter async for each in self._scan(name, resolved, where, limit)]
+
+    async def redrive_dead_letters(
+        self,
+        name: str,
+        *,
+        where: DeadLetterFilter = ALL,
+        limit: int | None = None,
+        per_second: float | None = None,
+        validate_only: bool = False,
+    ) -> int:
+        """Make dead letters messages of their queue again, with all their deliveries before them.
+
+        Each is redriven once, also by calls that are repeated or run at the same time. Returns how many
+        this one redrove; fewer if an answer was lost.
+
+        Args:
+            name: Of the queue.
+            where: Which of those that are there when it begins.
+            limit: Only the oldest so many.
+            per_second: At most so many.
+            validate_only: Only count them.
+
+        Raises ClientError (OVERLOADED) when the queue stays at max.open for the call policy's time.
+        """
+        check_range("per_second", per_second, 0.001, inf, none=True)
+        return await self._resolve(
+            name, where, limit, per_second or inf, redrive=True, only_count=validate_only
+        )
+
+    async def purge_dead_letters(
+        self,
+        name: str,
+        *,
+        where: DeadLetterFilter = ALL,
+        limit: int | None = None,
+        validate_only: bool = False,
+    ) -> int:
+        """Give dead letters up for good; their topic keeps its records. `where`, `limit` and the result
+        are as of `redrive_dead_letters`."""
+        return await self._resolve(name, where, limit, inf, redrive=False, only_count=validate_only)
+
+    async def _resolved(self, name: str, where: object, limit: object) -> pb.ResolvedDeadLetters:
+        check_text(name=name)
+        if not isinstance(where, DeadLetterFilter):
+            raise TypeError(f"where is {where!r}; give a DeadLetterFilter")
+        if limit is not None:
+            whole_number("limit", limit, 1, OFFSET_MAX)
+        request = pb.DescribeQueueRequest(queue=name, with_resolved=True)
+        return (await call_queues(self._metadata, request, pb.DescribeQueueResponse)).resolved
+
+    async def _scan(
+        self,
+        name: str,
+        resolved: pb.ResolvedDeadLetters,
+        where: DeadLetterFilter,
+        limit: int | None,
+    ) -> AsyncGenerator[_Found, None]:
+        bounds = [each.bounds[:] for each in resolved.partitions]
+        pairs, count = [TopicPartition(resolved.topic, n) for n in range(len(bounds))], 0
+        async with self._make_consumer() as consumer:
+            firsts, ends = (
+                await consumer.beginning_offsets(pairs),
+                await consumer.end_offsets(pairs),
+            )
+            for pair, done in zip(pairs, bounds, strict=True):
+                span = where.span(pair.partition)
+                start = max(span.start, firsts[pair], done[1] if done[:1] == [0] else 0)
+                scan = Scan(consumer, [OffsetRange(pair, start, min(span.stop, ends[pair]))])
+                async with aclosing(scan.records()) as batches:
+                    async for batch in batches:
+                        left = (r for r in batch.records if not offset_ranges.has(done, r.offset))
+                        for record in left:
+                            if (letter := letter_of(record, name)) is None:
+                                continue
+                            others, start = record.offset - start, record.offset + 1
+                            if where.passes(letter):
+                                place = pb.DeadLetterPlace(offset=start - 1, others_before=others)
+                                yield _Found(letter, pair.partition, place)
+                                if (count := count + 1) == limit:
+                                    return
+
+    async def _resolve(
+        self,
+        name: str,
+        where: DeadLetterFilter,
+        limit: int | None,
+        per_second: float,
+        *,
+        redrive: bool,
+        only_count: bool,
+    ) -> int:
+        resolved = await self._resolved(name, where, limit)
+        loop, places = asyncio.get_running_loop(), list[pb.DeadLetterPlace]()
+        count = partition = 0
+        due_s = loop.time()
+
+        async def send() -> None:
+            nonlocal count, due_s
+            while places:
+                await asyncio.sleep(due_s - loop.time())
+                request = pb.ResolveDeadLettersRequest(
+                    queue=name,
+                    topic=resolved.topic,
+                    topic_id=resolved.topic_id,
+                    partition=partition,
+                    letters=places,
+                    redrive=redrive,
+                )
+                sent_s = loop.time()
+                answer = await call_queues(self._metadata, request, pb.ResolveDeadLettersResponse)
+                count, due_s = count + answer.resolved, sent_s + answer.taken / per_second
+                del places[: answer.taken]
+
+        async with aclosing(self._scan(name, resolved, where, limit)) as found:
+            async for each in found:
+                if only_count:
+                    count += 1
+                    continue
+                is_full = len(places) >= min(per_second / CALLS_PER_SECOND, RESOLVE_LETTERS_MAX)
+                if is_full or each.partition != partition:
+                    await send()
+                partition = each.partition
+                places.append(each.place)
+        await send()
+        return count

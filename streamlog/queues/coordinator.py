@@ -197,6 +197,11 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
             QueueCoordinator, codec=codec, clock=clock, settings=settings, logs=logs, random=random
         )
 
+    def running(self) -> list[Queue]:
+        """The queues that this node coordinates."""
+        leading = (each.leading() for each in self.coordinators() if each.leads)
+        return [queue for each in leading for queue in each.running.values()]
+
     def make(self, group: ReplicatedGroup) -> QueueCoordinator:
         return self._make(group)
 

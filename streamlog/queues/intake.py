@@ -10,6 +10,7 @@ import asyncio
 import logging
 import zlib
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from replication.transport.tasks import TaskOwner
@@ -24,6 +25,7 @@ from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
 TURN_RECORDS: Final = 500
+ENDS_S: Final = 2.0
 RETRY_S: Final = (0.05, 1.0)
 """First and longest pause."""
 
@@ -111,6 +113,18 @@ class Intake:
         """Offsets."""
         cursors = self._queue.cursors
         return sum(max(0, self.ends.get(at, 0) - min(each)) for at, each in cursors.items())
+
+    async def follow_ends(self) -> None:
+        """Until it is cancelled. Only readers that wait at the ends hear of new records."""
+        queue = self._queue
+        while True:
+            await asyncio.sleep(ENDS_S)
+            has_room = all(map(queue.open.has_room, range(queue.config.priority_levels)))
+            for partition in list(queue.cursors) if self.unread() or not has_room else ():
+                with suppress(StreamlogError):
+                    end = await self._logs.end(partition)
+                    if partition in queue.cursors:
+                        self.ends[partition] = end
 
     def _forget(self, topic_id: int) -> None:
         queue = self._queue

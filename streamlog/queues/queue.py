@@ -87,6 +87,11 @@ class Queue:
         """Whose records it delivers."""
         return bound_topics(self._queue.definition)
 
+    @property
+    def open_count(self) -> int:
+        """Of its messages."""
+        return len(self._queue.open.messages)
+
     async def run(self) -> None:
         """Until it is deleted, or a change is not taken. Raises what kept one from being committed."""
         try:
@@ -94,6 +99,7 @@ class Queue:
             self._logs.on_recovery[self._redrive.follow_recovery] = None
             self.follow_topics()
             self._tasks.start(self._dead_letters.run(), "dead letters")
+            self._tasks.start(self._intake.follow_ends(), "ends of topics")
             while await self._round():
                 await self._until_due()
         finally:

@@ -3,7 +3,7 @@
 One list for the scrape, the HELP lines and `docs/metrics.md`; a sample of a name that is not here
 is a defect. Labels are bounded: topics (with the replicas of this node), nodes of the cluster,
 methods, reasons, kinds of work, and the 500 consumer groups and their 500 partitions with most lag
-(of those whose coordinator is this node); never clients.
+and the 500 fullest queues (of those whose coordinator is this node); never clients.
 
 Names follow Prometheus: base units, `_total` for counters.
 """
@@ -44,6 +44,8 @@ class MetricInfo:
 TOPIC: Final = ("topic",)
 NODE: Final = ("node",)
 GROUP: Final = ("group",)
+QUEUE: Final = ("queue",)
+QUEUES_SHOWN: Final = 500
 METADATA_TOPIC: Final = "(metadata)"
 """Stands for the metadata's log where topics are told apart; no topic can have this name."""
 
@@ -669,6 +671,88 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "High with few records of lag: its owner stands still, see"
                 " streamlog_groups_members_stalled.",
                 ("group", "topic", "partition"),
+            ),
+        ),
+    ),
+    (
+        "Queues",
+        (
+            MetricInfo(
+                "streamlog_queues",
+                _G,
+                f"Queues that this node coordinates. The {QUEUES_SHOWN} with most open messages"
+                " have the series below, whose counters begin with the queue and move with it.",
+                f"Above {QUEUES_SHOWN}: `streamlog queue list` has them all.",
+            ),
+            MetricInfo(
+                "streamlog_queue_open_messages",
+                _G,
+                "Messages that a queue has read and is not done with.",
+                "At max.open the queue reads no further: see which state they are in.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_messages",
+                _G,
+                "Open messages by state: ready, leased, delayed, dead (not stored as a dead letter yet).",
+                "ready: add workers. delayed: handlers fail. dead: see `streamlog queue describe`.",
+                ("queue", "state"),
+            ),
+            MetricInfo(
+                "streamlog_queue_unread_records",
+                _G,
+                "Offsets that a queue has not read yet: at most so many more messages wait. About 2 s old.",
+                "Grows: add workers, before retention deletes the records.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_oldest_age_seconds",
+                _G,
+                "Age of the oldest open message, by its timestamp.",
+                "High with few messages: one fails again and again, or its worker hangs.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_paused",
+                _G,
+                "1 while a queue is paused, by its setting or its breaker.",
+                "`streamlog queue describe` says why.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_acknowledged_total",
+                _C,
+                "Messages that workers acknowledged.",
+                "Stands still while messages are ready: no worker runs.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_redeliveries_total",
+                _C,
+                "Deliveries that were not a message's first.",
+                "Rises: handlers fail, or take longer than lease.ms.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_dead_letters_total",
+                _C,
+                "Messages that were stored as dead letters.",
+                "Rises: `streamlog queue dlq list` shows their errors.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_expired_total",
+                _C,
+                "Messages that expired before they were done.",
+                "Rises: add workers.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_deleted_total",
+                _C,
+                "Offsets that a topic deleted before the queue was done with them.",
+                "Rises: work is lost. Raise the topic's retention.ms, or add workers.",
+                QUEUE,
             ),
         ),
     ),

@@ -6,6 +6,8 @@ only read, `prune` of topics that are gone apart.
 
 from __future__ import annotations
 
+import heapq
+
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
 from streamlog.broker.counters import BrokerCounters
@@ -16,7 +18,7 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.model.version import VERSION
 from streamlog.server.calls import CallCounters
 from streamlog.server.member import Member
-from streamlog.server.metrics.catalog import METADATA_TOPIC
+from streamlog.server.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN
 from streamlog.server.metrics.counters import NodeCounters
 from streamlog.server.metrics.measured_disk import OPERATIONS
 from streamlog.server.metrics.samples import Samples
@@ -86,6 +88,7 @@ def sample_member(
     _sample_partitions(samples, member, survey)
     _sample_replication(samples, member)
     _sample_groups(samples, member, config, monotonic_ms)
+    _sample_queues(samples, member)
     _sample_cluster(samples, member, NodeId(config.node_id))
 
 
@@ -262,6 +265,27 @@ def _sample_groups(
             labels = (each.group, topic.name, str(each.partition.partition))
             samples.number("streamlog_group_lag_records", each.records, *labels)
             samples.number("streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels)
+
+
+def _sample_queues(samples: Samples, member: Member) -> None:
+    queues = member.queues.coordinators.running()
+    samples.number("streamlog_queues", len(queues))
+    for queue in heapq.nlargest(QUEUES_SHOWN, queues, key=lambda each: each.open_count):
+        status = queue.description().status
+        for state in ("ready", "leased", "delayed", "dead"):
+            samples.number("streamlog_queue_messages", getattr(status, state), queue.name, state)
+        for name, value in (
+            ("streamlog_queue_open_messages", queue.open_count),
+            ("streamlog_queue_unread_records", status.unread),
+            ("streamlog_queue_oldest_age_seconds", status.oldest_age_ms / 1_000),
+            ("streamlog_queue_paused", bool(status.paused)),
+            ("streamlog_queue_acknowledged_total", status.totals.acknowledged),
+            ("streamlog_queue_redeliveries_total", status.totals.redeliveries),
+            ("streamlog_queue_dead_letters_total", status.totals.dead_letters),
+            ("streamlog_queue_expired_total", status.totals.expired),
+            ("streamlog_queue_deleted_total", status.totals.deleted),
+        ):
+            samples.number(name, value, queue.name)
 
 
 def _sample_cluster(samples: Samples, member: Member, node_id: NodeId) -> None:

@@ -36,6 +36,7 @@ from streamlog.client import (
 )
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.v1 import log_service_pb2 as log
+from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
 from tests.fakes.kafka_batches import COMPRESSIONS, KINDS, Event
 from tests.fakes.kafka_traffic import aiokafka_write, confluent_consumer, confluent_write
 from tests.fakes.node_processes import until
@@ -268,6 +269,8 @@ async def fill(writer: Writer, bootstrap: str) -> None:
         await admin.begin_maintenance(2, force=True)
         await admin.return_to_service(2)
         await writer.send("configured", 1, 10)
+    await fill_queue(bootstrap)
+    writer.acknowledged[DEAD_LETTERS, 0] = (await _read(bootstrap, DEAD_LETTERS, 0))["records"]
 
 
 async def add_user(bootstrap: str, name: str) -> str:

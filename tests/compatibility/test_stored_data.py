@@ -21,6 +21,7 @@ from tests.compatibility.make_archive import (
     contents,
     send_again,
 )
+from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
 from tests.fakes.cli_shell import Shell
 from tests.fakes.kafka_traffic import confluent_consumer, confluent_read
 from tests.fakes.node_processes import WAIT_SECONDS, until
@@ -56,6 +57,8 @@ async def test_stored_data_opens_whole(
         until(lambda: is_known(cluster, retried["entry"], retried["offset"]), "it is a duplicate")
         if "kafka" in stored["topics"]:
             await check_as_kafka(cluster, stored)
+        if DEAD_LETTERS in stored["topics"]:
+            await check_queue(cluster.bootstrap)
 
         writer = Writer(cluster.bootstrap)
         writer.acknowledged = {

@@ -32,6 +32,7 @@ from streamlog.broker.admin import AdminService
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.compression import BatchRecoder
 from streamlog.broker.counters import BrokerCounters
+from streamlog.broker.deduplication import Deduplicator
 from streamlog.broker.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.broker.fetch import FetchService
 from streamlog.broker.groups.group_lag import GroupLagReader
@@ -43,6 +44,7 @@ from streamlog.broker.operations import OperationsService
 from streamlog.broker.partitions import Partitions
 from streamlog.broker.produce import ProduceService
 from streamlog.broker.racks import Racks
+from streamlog.broker.record_ids import RecordIds
 from streamlog.broker.recovery import RecoveryService
 from streamlog.broker.replicas import ReplicaService
 from streamlog.broker.retention import Retention
@@ -349,6 +351,7 @@ def build_broker(
     config = settings.now
     partitions = Partitions(config.node_id, cluster.view, group_host)
     metadata = MetadataService(settings, cluster.view, group_host)
+    tasks = TaskOwner(lambda error: _LOG.error("broker_task_failed", exc_info=error))
     produce = ProduceService(
         cluster.view,
         partitions,
@@ -358,8 +361,8 @@ def build_broker(
         ByteBudget(config.node_inflight_bytes),
         config.connection_inflight_bytes,
         counters,
+        Deduplicator(RecordIds(cluster.view, clock, worker, tasks)),
     )
-    tasks = TaskOwner(lambda error: _LOG.error("broker_task_failed", exc_info=error))
     racks = Racks(config.node_id, cluster.view, group_host, network, tasks)
     fetch = FetchService(
         partitions, racks, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes, worker

@@ -32,7 +32,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from asyncio import Future
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, cast
 
@@ -112,6 +112,10 @@ class Append:
     append_time_ms: int = -1
     duplicate: bool = False
     error: StreamlogError | None = None
+    offsets: Sequence[int] = ()
+    """Of each record, when ids were repeated."""
+    left_out: int = 0
+    """Repeated records of a batch whose others were stored."""
 
 
 class Run(NamedTuple):
@@ -179,7 +183,7 @@ class Partition:
                 )
                 if isinstance(seen, Duplicate):
                     return Append(
-                        self._when_committed(seen.last_offset + 1),
+                        self.when_committed(seen.last_offset + 1),
                         base_offset=seen.base_offset,
                         duplicate=True,
                     )
@@ -191,7 +195,7 @@ class Partition:
                     {"end_offset": str(self.log.data_end)},
                 )
         except StreamlogError as refusal:
-            return Append(self._when_committed(self.log.end.end), error=refusal)
+            return Append(self.when_committed(self.log.end.end), error=refusal)
         if draft.has_producer:
             self._check_window(draft.producer_id)
         if append_time_ms is not None:
@@ -227,7 +231,7 @@ class Partition:
 
         proposal.committed.add_done_callback(settled)
 
-    def _when_committed(self, end: int) -> Future[None] | None:
+    def when_committed(self, end: int) -> Future[None] | None:
         """Done when [0, end) is committed and the leader's term is established."""
         if self.group.established and end <= self.group.commit_end:
             return None

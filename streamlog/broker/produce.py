@@ -22,12 +22,14 @@ from replication.ports import Clock, PrincipalKind, ServerStream
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.compression import BatchRecoder
 from streamlog.broker.counters import BrokerCounters
+from streamlog.broker.deduplication import Deduplicator
 from streamlog.broker.error_mapping import parse, to_proto
 from streamlog.broker.partition import Append, Partition
 from streamlog.broker.partitions import Partitions
 from streamlog.broker.results import Results
 from streamlog.broker.timestamps import check_timestamps
 from streamlog.cluster.view import ClusterView
+from streamlog.model.batch import DEDUPLICATE
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.storage.validation import BatchValidator
@@ -71,6 +73,7 @@ class ProduceService:
         node_budget: ByteBudget,
         stream_budget_bytes: int,
         counters: BrokerCounters,
+        deduplicator: Deduplicator,
     ) -> None:
         self.view = view
         self.partitions = partitions
@@ -80,6 +83,7 @@ class ProduceService:
         self.node_budget = node_budget
         self.stream_budget_bytes = stream_budget_bytes
         self.counters = counters
+        self.deduplicator = deduplicator
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until the client has no more and all is answered."""
@@ -142,7 +146,7 @@ class _ProduceStream:
             size_bytes,
             partition,
             append,
-            entry.batch.record_count,
+            entry.batch.record_count - append.left_out,
             received_ms,
             self._service.clock.monotonic_ms(),
         )
@@ -170,6 +174,10 @@ class _ProduceStream:
         draft = self._service.recoder.recode(draft, topic.config)
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
         now_ms = self._service.clock.wall_ms()
+        if draft.format_and_flags & DEDUPLICATE:
+            return self._service.deduplicator.append(
+                partition, draft, topic.config, expected, now_ms
+            )
         stamp = now_ms if topic.config.message_timestamp_type == "append" else None
         if stamp is None:
             check_timestamps(draft, topic.config, now_ms)
@@ -222,4 +230,6 @@ class _ProduceStream:
             result.base_offset = append.base_offset
             result.append_time_ms = append.append_time_ms
             result.duplicate = append.duplicate
+            if append.offsets:
+                result.offsets.extend(append.offsets)
         return result

@@ -58,6 +58,8 @@ class Retention:
         now_ms, age_ms = self._clock.deletion_time_ms(), topic.config.retention_ms
         if now_ms is None:
             now_ms, age_ms = self._clock.wall_ms(), UNLIMITED
+        if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
+            age_ms = max(age_ms, topic.config.deduplication_window_ms)
         log = cast("PartitionLog", group.log)
         policy = RetentionPolicy(age_ms, topic.config.retention_bytes)
         start = await log.retained_from(policy, now_ms)

@@ -392,11 +392,14 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         headers: Headers | None = None,
         timestamp_ms: int | datetime | None = None,
         partition: int | None = None,
+        record_id: bytes | str | None = None,
+        expires_at_ms: int | datetime | None = None,
         on_delivery: Delivery | None = None,
     ) -> None:
         """Hand a record over without waiting for its acknowledgement.
 
-        `topic`, `value`, `key`, `headers`, `timestamp_ms` and `partition` are as at `send`;
+        `topic`, `value`, `key`, `headers`, `timestamp_ms`, `partition`, `record_id` and
+        `expires_at_ms` are as at `send`;
         `on_delivery` is called once, with the place of the record or with its error.
 
         Waits only while HANDOVER_RECORDS_MAX records wait for room in the producer's buffer, at
@@ -414,6 +417,8 @@ class Producer(_Blocking, aio=aio_producer.Producer):
             partition=partition,
             on_delivery=on_delivery,
         )
+        if record_id is not None or expires_at_ms is not None:
+            send = partial(send, record_id=record_id, expires_at_ms=expires_at_ms)
         self._handover.put(send, on_delivery)
 
     def send_many(self, topic: str, records: Iterable[Any]) -> int:

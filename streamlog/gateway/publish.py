@@ -84,6 +84,10 @@ class PublishService:
                     headers=_headers(record),
                     timestamp_ms=record.timestamp_ms if record.HasField("timestamp_ms") else None,
                     partition=record.partition if record.HasField("partition") else None,
+                    record_id=record.record_id if record.HasField("record_id") else None,
+                    expires_at_ms=record.expires_at_ms
+                    if record.HasField("expires_at_ms")
+                    else None,
                     on_delivery=answer,
                 )
                 return None

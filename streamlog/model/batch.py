@@ -77,11 +77,15 @@ HAS_EXPIRY: Final = 1 << 16
 HAS_DELETE_HORIZON: Final = 1 << 17
 ENCRYPTED: Final = 1 << 18
 KNOWN_FLAGS: Final = 0x7FFFF
-"""Version, codec and every flag that has a meaning; the others are refused when set."""
+"""Version, codec and every flag that a stored batch may have."""
+DEDUPLICATE: Final = 1 << 19
+"""From a producer, never stored: leave out the records whose ids the partition has."""
 BROKER_FLAGS: Final = APPEND_TIME | HAS_DELETE_HORIZON
 """Flags that a broker sets later; the payload's checksum does not count them."""
 
 RECORDS_PER_BATCH_MAX: Final = 16_384
+IDS_PER_BATCH_MAX: Final = 1_000
+ID_BYTES_MAX: Final = 64
 KAFKA_RECORDS_PER_BATCH_MAX: Final = 1 << 20
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 """Bound of a payload, before and after decompression."""

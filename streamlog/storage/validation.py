@@ -19,6 +19,7 @@ from streamlog.model.batch import (
     CODEC_SHIFT,
     CODEC_ZSTD,
     CONTROL,
+    DEDUPLICATE,
     ENCRYPTED,
     FORMAT_VERSION,
     HAS_DELETE_HORIZON,
@@ -126,8 +127,8 @@ def _check_flags(flags: int) -> None:
     version = flags & VERSION_MASK
     if version != FORMAT_VERSION:
         raise invalid("format version", version, f"{FORMAT_VERSION}")
-    if flags & ~KNOWN_FLAGS:
-        raise invalid("format_and_flags", flags, f"known flags only, {KNOWN_FLAGS:#x}")
+    if flags & ~(known := KNOWN_FLAGS | DEDUPLICATE):
+        raise invalid("format_and_flags", flags, f"known flags only, {known:#x}")
     for flag, why in _REFUSED_FLAGS:
         if flags & flag:
             raise StreamlogError(Reason.INVALID_BATCH, f"flag {flag:#x} is set: {why}")

@@ -179,7 +179,7 @@ class ProduceRequest(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[ProduceEntry, _Mapping]]] = ...) -> None: ...
 
 class ProduceResult(_message.Message):
-    __slots__ = ("request_id", "base_offset", "append_time_ms", "leader_term", "log_start_offset", "duplicate", "error")
+    __slots__ = ("request_id", "base_offset", "append_time_ms", "leader_term", "log_start_offset", "duplicate", "error", "offsets")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
@@ -187,6 +187,7 @@ class ProduceResult(_message.Message):
     LOG_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
     request_id: int
     base_offset: int
     append_time_ms: int
@@ -194,7 +195,8 @@ class ProduceResult(_message.Message):
     log_start_offset: int
     duplicate: bool
     error: _error_pb2.Error
-    def __init__(self, request_id: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., log_start_offset: _Optional[int] = ..., duplicate: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, request_id: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., log_start_offset: _Optional[int] = ..., duplicate: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
     __slots__ = ("results",)

@@ -27,7 +27,7 @@ from streamlog.v1 import log_service_pb2 as streamlog_dot_v1_dot_log__service__p
 from streamlog.v1 import record_pb2 as streamlog_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!streamlog/v1/record_service.proto\x12\x0cstreamlog.v1\x1a\x18streamlog/v1/error.proto\x1a\x1estreamlog/v1/log_service.proto\x1a\x19streamlog/v1/record.proto\"\xdb\x01\n\rPublishRecord\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x16\n\tpartition\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\x10\n\x03key\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x12\x12\n\x05value\x18\x05 \x01(\x0cH\x02\x88\x01\x01\x12%\n\x07headers\x18\x06 \x03(\x0b\x32\x14.streamlog.v1.Header\x12\x19\n\x0ctimestamp_ms\x18\x07 \x01(\x03H\x03\x88\x01\x01\x42\x0c\n\n_partitionB\x06\n\x04_keyB\x08\n\x06_valueB\x0f\n\r_timestamp_ms\"M\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12,\n\x07records\x18\x02 \x03(\x0b\x32\x1b.streamlog.v1.PublishRecord\"x\n\rPublishResult\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x12\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\x12\"\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x13.streamlog.v1.Error\"?\n\x0fPublishResponse\x12,\n\x07results\x18\x01 \x03(\x0b\x32\x1b.streamlog.v1.PublishResult\"3\n\x0ePartitionStart\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x0e\n\x06offset\x18\x02 \x01(\x04\"\xd1\x01\n\x10SubscribeRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x03(\r\x12\'\n\x05start\x18\x03 \x01(\x0e\x32\x18.streamlog.v1.OffsetSpec\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\x12-\n\x07offsets\x18\x05 \x03(\x0b\x32\x1c.streamlog.v1.PartitionStart\x12\x11\n\tuntil_end\x18\x06 \x01(\x08\x12\x19\n\x11max_message_bytes\x18\x07 \x01(\r\"\xaa\x01\n\x11SubscribeResponse\x12%\n\x07records\x18\x01 \x03(\x0b\x32\x14.streamlog.v1.Record\x12\x11\n\tpartition\x18\x10 \x01(\r\x12\x13\n\x0b\x62\x61se_offset\x18\x11 \x01(\x04\x12\x19\n\x11\x62\x61se_timestamp_ms\x18\x12 \x01(\x03\x12\x16\n\x0e\x61ppend_time_ms\x18\x13 \x01(\x03\x12\x13\n\x0bnext_offset\x18\x14 \x01(\x04\x32\xf9\x01\n\rRecordService\x12\x46\n\x07Publish\x12\x1c.streamlog.v1.PublishRequest\x1a\x1d.streamlog.v1.PublishResponse\x12P\n\rPublishStream\x12\x1c.streamlog.v1.PublishRequest\x1a\x1d.streamlog.v1.PublishResponse(\x01\x30\x01\x12N\n\tSubscribe\x12\x1e.streamlog.v1.SubscribeRequest\x1a\x1f.streamlog.v1.SubscribeResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!streamlog/v1/record_service.proto\x12\x0cstreamlog.v1\x1a\x18streamlog/v1/error.proto\x1a\x1estreamlog/v1/log_service.proto\x1a\x19streamlog/v1/record.proto\"\xaf\x02\n\rPublishRecord\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x16\n\tpartition\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\x10\n\x03key\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x12\x12\n\x05value\x18\x05 \x01(\x0cH\x02\x88\x01\x01\x12%\n\x07headers\x18\x06 \x03(\x0b\x32\x14.streamlog.v1.Header\x12\x19\n\x0ctimestamp_ms\x18\x07 \x01(\x03H\x03\x88\x01\x01\x12\x16\n\trecord_id\x18\x08 \x01(\x0cH\x04\x88\x01\x01\x12\x1a\n\rexpires_at_ms\x18\t \x01(\x03H\x05\x88\x01\x01\x42\x0c\n\n_partitionB\x06\n\x04_keyB\x08\n\x06_valueB\x0f\n\r_timestamp_msB\x0c\n\n_record_idB\x10\n\x0e_expires_at_ms\"M\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12,\n\x07records\x18\x02 \x03(\x0b\x32\x1b.streamlog.v1.PublishRecord\"x\n\rPublishResult\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x12\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\x12\"\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x13.streamlog.v1.Error\"?\n\x0fPublishResponse\x12,\n\x07results\x18\x01 \x03(\x0b\x32\x1b.streamlog.v1.PublishResult\"3\n\x0ePartitionStart\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x0e\n\x06offset\x18\x02 \x01(\x04\"\xd1\x01\n\x10SubscribeRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x03(\r\x12\'\n\x05start\x18\x03 \x01(\x0e\x32\x18.streamlog.v1.OffsetSpec\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\x12-\n\x07offsets\x18\x05 \x03(\x0b\x32\x1c.streamlog.v1.PartitionStart\x12\x11\n\tuntil_end\x18\x06 \x01(\x08\x12\x19\n\x11max_message_bytes\x18\x07 \x01(\r\"\xaa\x01\n\x11SubscribeResponse\x12%\n\x07records\x18\x01 \x03(\x0b\x32\x14.streamlog.v1.Record\x12\x11\n\tpartition\x18\x10 \x01(\r\x12\x13\n\x0b\x62\x61se_offset\x18\x11 \x01(\x04\x12\x19\n\x11\x62\x61se_timestamp_ms\x18\x12 \x01(\x03\x12\x16\n\x0e\x61ppend_time_ms\x18\x13 \x01(\x03\x12\x13\n\x0bnext_offset\x18\x14 \x01(\x04\x32\xf9\x01\n\rRecordService\x12\x46\n\x07Publish\x12\x1c.streamlog.v1.PublishRequest\x1a\x1d.streamlog.v1.PublishResponse\x12P\n\rPublishStream\x12\x1c.streamlog.v1.PublishRequest\x1a\x1d.streamlog.v1.PublishResponse(\x01\x30\x01\x12N\n\tSubscribe\x12\x1e.streamlog.v1.SubscribeRequest\x1a\x1f.streamlog.v1.SubscribeResponse0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,19 +35,19 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamlog.v1.record_service
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_PUBLISHRECORD']._serialized_start=137
-  _globals['_PUBLISHRECORD']._serialized_end=356
-  _globals['_PUBLISHREQUEST']._serialized_start=358
-  _globals['_PUBLISHREQUEST']._serialized_end=435
-  _globals['_PUBLISHRESULT']._serialized_start=437
-  _globals['_PUBLISHRESULT']._serialized_end=557
-  _globals['_PUBLISHRESPONSE']._serialized_start=559
-  _globals['_PUBLISHRESPONSE']._serialized_end=622
-  _globals['_PARTITIONSTART']._serialized_start=624
-  _globals['_PARTITIONSTART']._serialized_end=675
-  _globals['_SUBSCRIBEREQUEST']._serialized_start=678
-  _globals['_SUBSCRIBEREQUEST']._serialized_end=887
-  _globals['_SUBSCRIBERESPONSE']._serialized_start=890
-  _globals['_SUBSCRIBERESPONSE']._serialized_end=1060
-  _globals['_RECORDSERVICE']._serialized_start=1063
-  _globals['_RECORDSERVICE']._serialized_end=1312
+  _globals['_PUBLISHRECORD']._serialized_end=440
+  _globals['_PUBLISHREQUEST']._serialized_start=442
+  _globals['_PUBLISHREQUEST']._serialized_end=519
+  _globals['_PUBLISHRESULT']._serialized_start=521
+  _globals['_PUBLISHRESULT']._serialized_end=641
+  _globals['_PUBLISHRESPONSE']._serialized_start=643
+  _globals['_PUBLISHRESPONSE']._serialized_end=706
+  _globals['_PARTITIONSTART']._serialized_start=708
+  _globals['_PARTITIONSTART']._serialized_end=759
+  _globals['_SUBSCRIBEREQUEST']._serialized_start=762
+  _globals['_SUBSCRIBEREQUEST']._serialized_end=971
+  _globals['_SUBSCRIBERESPONSE']._serialized_start=974
+  _globals['_SUBSCRIBERESPONSE']._serialized_end=1144
+  _globals['_RECORDSERVICE']._serialized_start=1147
+  _globals['_RECORDSERVICE']._serialized_end=1396
 # @@protoc_insertion_point(module_scope)

@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class PublishRecord(_message.Message):
-    __slots__ = ("id", "topic", "partition", "key", "value", "headers", "timestamp_ms")
+    __slots__ = ("id", "topic", "partition", "key", "value", "headers", "timestamp_ms", "record_id", "expires_at_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,8 @@ class PublishRecord(_message.Message):
     VALUE_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
+    RECORD_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     id: int
     topic: str
     partition: int
@@ -24,7 +26,9 @@ class PublishRecord(_message.Message):
     value: bytes
     headers: _containers.RepeatedCompositeFieldContainer[_record_pb2.Header]
     timestamp_ms: int
-    def __init__(self, id: _Optional[int] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[_record_pb2.Header, _Mapping]]] = ..., timestamp_ms: _Optional[int] = ...) -> None: ...
+    record_id: bytes
+    expires_at_ms: int
+    def __init__(self, id: _Optional[int] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[_record_pb2.Header, _Mapping]]] = ..., timestamp_ms: _Optional[int] = ..., record_id: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
 
 class PublishRequest(_message.Message):
     __slots__ = ("topic", "records")

@@ -20,6 +20,9 @@ When a batch that may have been stored is given up, and was in fact not stored, 
 answers the next with OUT_OF_ORDER_SEQUENCE. The partition then continues under a new producer
 id: what certainly was not stored is sent again, what may have been is reported as lost with
 `indefinite` set, because sending it under another id could store it twice.
+
+Of a batch with ids the leader may store any part, so no sequence can follow it. It has an epoch of its
+own, and is in flight alone.
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ from typing import Final, NamedTuple
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.errors import ClientError, SequenceBroken
 from streamlog.client.produce.record_encoder import BATCH_CONTENT_BYTES_MAX
+from streamlog.model.batch import DEDUPLICATE
 from streamlog.model.errors import FAILED_PRECONDITION, Reason
 
 SEQUENCE_MODULUS: Final = 2**31
@@ -87,6 +91,8 @@ class Batch:
     expected_end_offset: int | None = None
     payload: bytes | None = None
     codec: int = 0
+    flags: int = 0
+    """HAS_EXPIRY, DEDUPLICATE."""
     preparing: bool = False
     frame_header: bytes | None = None
     """What stands before the payload in the serialized RecordBatch."""
@@ -101,6 +107,11 @@ class Batch:
 
     def __post_init__(self) -> None:
         self.max_timestamp_ms = self.default_timestamp_ms = self.first_timestamp_ms
+
+    @property
+    def has_ids(self) -> bool:
+        """Each of its records has one."""
+        return bool(self.flags & DEDUPLICATE)
 
 
 @dataclass(slots=True, eq=False)
@@ -117,6 +128,8 @@ class PartitionQueue:
     """Uncompressed bytes that surely fit in one batch of the topic."""
     identity: ProducerIdentity | None = None
     next_sequence: int = 0
+    after_ids: bool = False
+    """The batch that was sent last has ids."""
     open_batch: Batch | None = None
     overdue: bool = False
     """The open batch lingers no longer, but could not be sent yet: it goes on filling."""
@@ -139,6 +152,7 @@ class PartitionQueue:
             and not self.recovering
             and not self.blocked
             and len(self.in_flight) < self.max_in_flight
+            and not (self.in_flight and (self.after_ids or self.waiting[0].has_ids))
         )
 
     @property
@@ -150,9 +164,14 @@ class PartitionQueue:
         """Move the next batch into flight, binding its sequence."""
         batch = self.waiting.popleft()
         if self.idempotent and batch.base_sequence == UNBOUND:
+            if self.identity is not None and (batch.has_ids or self.after_ids):
+                # An epoch that wraps is fenced, which leads to a new producer id.
+                epoch = (self.identity.producer_epoch + 1) % SEQUENCE_MODULUS
+                self.identity, self.next_sequence = self.identity._replace(producer_epoch=epoch), 0
             batch.base_sequence = self.next_sequence
             self.next_sequence = (self.next_sequence + batch.count) % SEQUENCE_MODULUS
             batch.frame_header = None
+        self.after_ids = batch.has_ids
         batch.attempts += 1
         batch.last_error = None
         batch.sent_ms = now_ms

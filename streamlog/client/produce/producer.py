@@ -43,6 +43,7 @@ from streamlog.client.produce.batch_builder import (
     ZstdCompressor,
     add_record,
 )
+from streamlog.client.produce.marked_record import MarkedRecord
 from streamlog.client.produce.partition_queue import (
     Batch,
     Delivery,
@@ -281,6 +282,8 @@ class Producer:
         headers: Headers | None = None,
         timestamp_ms: int | datetime | None = None,
         partition: int | None = None,
+        record_id: bytes | str | None = None,
+        expires_at_ms: int | datetime | None = None,
     ) -> RecordMetadata:
         """Send a record and wait until it is acknowledged.
 
@@ -292,6 +295,10 @@ class Producer:
             headers: Names and values (bytes or None), at most 255: pairs, or a dict.
             timestamp_ms: Unix milliseconds, or a datetime with a time zone; default: now.
             partition: Instead of the key's.
+            record_id: 1 to 64 bytes. If the partition has stored this id within the topic's
+                deduplication.window.ms, that offset is returned and nothing is stored. Chooses the
+                partition when there is no key. Not together with `timestamp_ms`.
+            expires_at_ms: From then on queues do not deliver it; given as `timestamp_ms` is.
 
         Cancelling the wait does not take the record back. Raises ClientError; BufferFull when
         there was no room within `max_block_ms`.
@@ -300,6 +307,13 @@ class Producer:
         writer = self._known(topic) or self._unloaded_topic(topic)
         if self._serializes:
             key, value = self._serialized(key, value)
+        if record_id is not None or expires_at_ms is not None:
+            deliver = partial(_deliver, future)
+            record = MarkedRecord(
+                value, key, headers, timestamp_ms, partition, record_id, expires_at_ms, deliver
+            )
+            await self._when_room(partial(writer.send_marked, record))
+            return await future
         await self._when_room(
             partial(
                 writer.send_nowait,
@@ -322,11 +336,14 @@ class Producer:
         headers: Headers | None = None,
         timestamp_ms: int | datetime | None = None,
         partition: int | None = None,
+        record_id: bytes | str | None = None,
+        expires_at_ms: int | datetime | None = None,
         on_delivery: Delivery | None = None,
     ) -> None:
         """Put a record into its batch without waiting.
 
-        `topic`, `value`, `key`, `headers`, `timestamp_ms` and `partition` are as at `send`;
+        `topic`, `value`, `key`, `headers`, `timestamp_ms`, `partition`, `record_id` and
+        `expires_at_ms` are as at `send`;
         `on_delivery` is called once, with the place of the record or with its error. The first records of a topic
         wait until its partitions are known; if they do not become known, or the record's is not
         among them, `on_delivery` is told, or without one `flush` and `close`.
@@ -342,6 +359,12 @@ class Producer:
             writer = self._unloaded_topic(topic)
         if self._serializes:
             key, value = self._serialized(key, value)
+        if record_id is not None or expires_at_ms is not None:
+            record = MarkedRecord(
+                value, key, headers, timestamp_ms, partition, record_id, expires_at_ms, on_delivery
+            )
+            writer.send_marked(record)
+            return
         writer.send_nowait(
             value,
             key,

@@ -152,7 +152,7 @@ class Sender:
 
     def on_sealed(self, queue: PartitionQueue) -> None:
         """A batch waits."""
-        if self._offload and not self._closed:
+        if self._offload and not self._closed and not queue.waiting[-1].has_ids:
             self._prepare(queue.waiting[-1])
         self.pump(queue)
 
@@ -246,7 +246,7 @@ class Sender:
         """A leader answered."""
         queue = batch.queue
         if not result.HasField("error"):
-            self._resolve(batch, result.base_offset, result.append_time_ms)
+            self._resolve(batch, result.base_offset, result.append_time_ms, result.offsets)
             due = queue.on_stored(batch)
         else:
             error = naming_topic(from_wire(result.error), queue.topic)
@@ -297,7 +297,8 @@ class Sender:
     # Retries ---------------------------------------------------------------------------------
 
     def _recover(self, queue: PartitionQueue) -> None:
-        identity = queue.identity
+        # Batches with ids raise the epoch of their partition only.
+        identity = queue.identity and queue.identity._replace(producer_epoch=0)
         lost = queue.recover()
         if queue.identity is None and identity is not None and self._identity == identity:
             self._identity = None  # nobody begins under an id that lost a batch
@@ -495,6 +496,7 @@ class Sender:
         batch: Batch,
         base_offset: int = -1,
         append_time_ms: int = -1,
+        offsets: Sequence[int] = (),
         *,
         error: ClientError | None = None,
     ) -> None:
@@ -512,6 +514,8 @@ class Sender:
                 notify(deliver, None, error)
             else:
                 offset = base_offset + index if base_offset >= 0 else -1
+                if offsets:
+                    offset = offsets[index]
                 stamp_ms = append_time_ms if append_time_ms > 0 else timestamp_ms
                 place = RecordMetadata(queue.topic, queue.partition, offset, stamp_ms)
                 notify(deliver, place, None)

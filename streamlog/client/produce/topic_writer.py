@@ -20,6 +20,7 @@ from streamlog.client.connections.cluster_metadata import TopicView
 from streamlog.client.errors import ClientError, rejected
 from streamlog.client.home import Home
 from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.marked_record import MarkedRecord
 from streamlog.client.produce.partition_queue import Delivery, PartitionQueue
 from streamlog.client.produce.record_encoder import (
     BATCH_CONTENT_BYTES_MAX,
@@ -235,6 +236,23 @@ class TopicWriter:
         batch.count = index + 1
         if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() costs a call a record
             batch.max_timestamp_ms = stamp_ms
+
+    def send_marked(self, record: MarkedRecord) -> None:
+        """For the producer: as `send_nowait`, of a `record` with an id or an expiry."""
+        self._home.check()
+        if self.closed_error is not None:
+            raise self.closed_error
+        if record.size_bytes > BATCH_CONTENT_BYTES_MAX:
+            raise too_large(1, record.size_bytes)
+        if record.partition is not None:
+            queue = self.queue_of(record.partition)
+        elif record.key is not None:
+            queue = self._keyed[self._partitioner(record.key) % len(self._keyed)]
+        elif record.record_id is not None:
+            queue = self._keyed[crc32(record.record_id) % len(self._keyed)]
+        else:
+            queue = self._sticky
+        record.add_to(queue, self._accumulator)
 
     def send_run(self, records: Sequence[Sendable], start: int, stop: int) -> int:
         """Send of `records[start:stop]` what the compiled codec takes in one call; returns the index

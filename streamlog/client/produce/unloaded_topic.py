@@ -22,6 +22,7 @@ from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
 from streamlog.client.errors import ClientError, as_client_error, copy_of
 from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.marked_record import MarkedRecord
 from streamlog.client.produce.partition_queue import Delivery
 from streamlog.client.produce.record_encoder import (
     Headers,
@@ -118,8 +119,6 @@ class UnloadedTopic:
             size_bytes = len(encode_record(key, value, b"", header_part))
         except TypeError:
             raise wrong_type(key, value) from None
-        if size_bytes + RECORD_OVERHEAD_BYTES < self._accumulator.buffer_bytes:
-            size_bytes += RECORD_OVERHEAD_BYTES
         send = partial(
             TopicWriter.send_nowait,
             value=None if value is None else exact(value),  # the caller may reuse its buffer
@@ -132,6 +131,21 @@ class UnloadedTopic:
         if self._is_over:  # the caller found it before, and waited for room
             self._place_of(self.name).send_nowait(**send.keywords)
             return
+        self._hold(size_bytes, send, on_delivery)
+
+    def send_marked(self, record: MarkedRecord) -> None:
+        """As `TopicWriter.send_marked`."""
+        if self._is_over:
+            self._place_of(self.name).send_marked(record)
+            return
+        self._partitions = max(self._partitions, (record.partition or 0) + 1)
+        self._hold(record.size_bytes, lambda writer: writer.send_marked(record), record.on_delivery)
+
+    def _hold(
+        self, size_bytes: int, send: Callable[[TopicWriter], None], on_delivery: Delivery | None
+    ) -> None:
+        if size_bytes + RECORD_OVERHEAD_BYTES < self._accumulator.buffer_bytes:
+            size_bytes += RECORD_OVERHEAD_BYTES
         self._accumulator.take(size_bytes)
         self._add(1, size_bytes, send, partial(self._tell, on_delivery))
 

@@ -18,7 +18,9 @@ _RENAMED: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
 }
-KEYS: Final = {_RENAMED.get(key, key): key for key in TOPIC_SETTINGS}
+_NATIVE_ONLY: Final = ("deduplication.window.ms",)
+"""Kafka's records have no ids, and tools that copy settings to Kafka would fail on it."""
+KEYS: Final = {_RENAMED.get(key, key): key for key in TOPIC_SETTINGS if key not in _NATIVE_ONLY}
 """Ours, by Kafka's names."""
 _WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
 _MIN_IN_SYNC: Final = "min.insync.replicas"

@@ -76,6 +76,11 @@ class TopicConfig:
         IntegerSetting(UNLIMITED, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
         "A batch with a record that is further in the future than this is refused.",
     )
+    deduplication_window_ms: int = setting(
+        IntegerSetting(0, 0, YEAR_MS),
+        "For so long after a record is stored, its partition takes no other with the same"
+        " record_id. 0: records with an id are refused.",
+    )
 
     def __post_init__(self) -> None:
         """Raises StreamlogError(INVALID_CONFIG) for a value outside its range."""

@@ -1,0 +1,118 @@
+"""Appends a batch without the records whose ids its partition has within the window (ADR 37).
+
+Invariant: as in `partition`, nothing waits between judging and proposing, and an offset is told only when
+it is committed: what is appended commits after all that it repeats.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from streamlog.broker.partition import Append, Partition
+from streamlog.broker.record_ids import RecordIds, StoredIds, ids_of
+from streamlog.model import batch as format_
+from streamlog.model.batch import BatchDraft
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.record_set import (
+    decode_payload,
+    encode_payload,
+    new_compressor,
+    new_decompressor,
+)
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.storage.segments.log_state import Fresh
+from streamlog.storage.validation import check_size, invalid
+from streamlog.v1.record_pb2 import Record, RecordSet
+
+
+class Deduplicator:
+    """Of one node; keeps its C contexts."""
+
+    def __init__(self, ids: RecordIds) -> None:
+        self._ids = ids
+        self._compressor, self._decompressor = new_compressor(), new_decompressor()
+
+    def append(
+        self,
+        partition: Partition,
+        draft: BatchDraft,
+        config: TopicConfig,
+        expected_end_offset: int | None,
+        now_ms: int,
+    ) -> Append:
+        """As `Partition.append`, for a valid batch with the flag DEDUPLICATE. Raises StreamlogError."""
+        if not config.deduplication_window_ms:
+            raise StreamlogError(
+                Reason.INVALID_BATCH,
+                "a record has a record_id, and the topic's deduplication.window.ms is 0: set it,"
+                " or send no id",
+            )
+        if draft.base_sequence:
+            raise invalid("base_sequence of a batch with ids", draft.base_sequence, "0")
+        since_ms = now_ms - config.deduplication_window_ms
+        index = self._ids.index(partition, since_ms)
+        sent = decode_payload(
+            draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
+        )
+        if not (ids := ids_of(sent)):
+            raise StreamlogError(
+                Reason.INVALID_BATCH,
+                f"a batch with ids has at most {format_.IDS_PER_BATCH_MAX} records (this one"
+                f" {draft.span}), each with a record_id of 1 to {format_.ID_BYTES_MAX} bytes",
+            )
+        offsets: dict[bytes, int] = {}
+        new: dict[bytes, Record] = {}
+        for record_id, record in zip(ids, sent.records, strict=True):
+            if (place := index.places.get(record_id)) and place[1] > since_ms:
+                offsets[record_id] = place[0]
+            else:
+                new.setdefault(record_id, record)
+        if not new:
+            committed = partition.when_committed(max(offsets.values()) + 1)
+            append = Append(committed, offsets[ids[0]], duplicate=True)
+        else:
+            # A retry that comes after the window stays whole, and is known by its sequence.
+            if _is_fresh(partition, draft):
+                if full := self._ids.lack_of_room(index, len(new)):
+                    raise full
+                if len(new) < len(ids):
+                    draft = self._with_records(draft, RecordSet(records=new.values()))
+                    check_size(draft.payload, config.max_batch_bytes)
+            # Stamping makes the checksum anew.
+            draft = replace(draft, format_and_flags=draft.format_and_flags & ~format_.DEDUPLICATE)
+            append = partition.append(
+                draft, expected_end_offset=expected_end_offset, append_time_ms=now_ms
+            )
+            if append.error or append.duplicate:
+                return append
+            self._ids.add(index, StoredIds(tuple(new), append.base_offset, now_ms))
+            offsets.update((each, offset) for offset, each in enumerate(new, append.base_offset))
+            append.left_out = len(ids) - len(new)
+        if len(new) < len(ids):
+            append.offsets = [offsets[each] for each in ids]
+        return append
+
+    def _with_records(self, draft: BatchDraft, kept: RecordSet) -> BatchDraft:
+        for number, record in enumerate(kept.records):
+            record.offset_delta = number
+        is_plain = draft.codec == format_.CODEC_NONE
+        encoded = encode_payload(kept, None if is_plain else self._compressor)
+        flags = draft.format_and_flags & ~format_.CODEC_MASK
+        return replace(
+            draft,
+            format_and_flags=flags | encoded.codec << format_.CODEC_SHIFT,
+            last_offset_delta=len(kept.records) - 1,
+            record_count=len(kept.records),
+            uncompressed_bytes=encoded.uncompressed_bytes,
+            payload=encoded.payload,
+        )
+
+
+def _is_fresh(partition: Partition, draft: BatchDraft) -> bool:
+    if not draft.has_producer:
+        return True
+    try:
+        seen = partition.log.check_sequence(draft.producer_id, draft.producer_epoch, 0, draft.span)
+    except StreamlogError:
+        return False
+    return isinstance(seen, Fresh)

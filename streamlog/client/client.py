@@ -11,10 +11,10 @@ The classes that it makes may be made by themselves as well; then each has conne
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypeVar
-from weakref import WeakSet
+from weakref import WeakSet, proxy
 
 from streamlog.client.arguments import check_range, check_text
 from streamlog.client.connections.cluster_metadata import CallPolicy, call_policy, parse_bootstrap
@@ -24,8 +24,11 @@ from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
+from streamlog.client.queues.message import Duration, Message
 from streamlog.client.queues.queue import Queue
+from streamlog.client.queues.request_reply import Requests, Server
 from streamlog.client.reading import Place, Range, Reading, what_to_read
+from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
 from streamlog.client.transport import Environment
@@ -68,6 +71,7 @@ class Client:
         """What all that it makes have in common."""
         self._clock = environment.clock
         self._made: WeakSet[Producer | Consumer | Admin | Queue] = WeakSet()
+        self._requests = Requests(proxy(self), environment)
         self._closed = False
 
     def producer(self, **options: Any) -> Producer:
@@ -81,6 +85,42 @@ class Client:
     def queue(self, name: str, **options: Any) -> Queue:
         """A worker's end of the queue with this `name`; `options` as of `Queue`."""
         return self._make(Queue, {"name": name, **options})
+
+    async def request(
+        self, topic: str, value: bytes, *, key: bytes | None = None, timeout: Duration = 10
+    ) -> ConsumerRecord:
+        """Send a `value` with a `key` to the servers of a `topic`, and return the first reply.
+
+        Raises RequestFailed when the handler raised, TimeoutError after `timeout` seconds, ClientError.
+        """
+        return await self._requests.one(topic, value, key, timeout)
+
+    async def request_many(
+        self,
+        topic: str,
+        value: bytes,
+        *,
+        key: bytes | None = None,
+        replies: int = 1_000,
+        timeout: Duration = 10,
+    ) -> list[ConsumerRecord]:
+        """Scatter-gather: as `request` with `topic`, `value` and `key`, but a reply of each queue that is
+        served, until there are so many `replies` or the `timeout` is over. A reply's key names its queue;
+        one whose handler raised has the header "streamlog.error"."""
+        return await self._requests.gather(topic, value, key, replies, timeout)
+
+    def serve(
+        self,
+        topic: str,
+        handler: Callable[[Message[Any]], Any],
+        *,
+        queue: str = "",
+        concurrency: int = 16,
+    ) -> Server:
+        """A server to be entered. It answers requests to a `topic` with the bytes that the `handler`
+        returns, `concurrency` at a time. Servers of one `queue` (default: TOPIC.servers) share the
+        requests. Topics and queue are made where they are missing."""
+        return Server(self, topic, handler, queue, concurrency)
 
     def admin(self) -> Admin:
         """Administration."""
@@ -148,6 +188,7 @@ class Client:
         """
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)
         self._closed = True
+        await self._requests.close()
         errors: list[ClientError] = []
         for each in sorted(self._made, key=lambda made: isinstance(made, Producer)):
             try:

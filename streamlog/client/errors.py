@@ -198,6 +198,10 @@ class QueueExists(ClientError):
     """A queue of this name exists, with another definition."""
 
 
+class RequestFailed(ClientError):
+    """The handler that served a request raised an error."""
+
+
 class GroupUnknown(ClientError):
     """There is no consumer group of this name."""
 

@@ -27,6 +27,7 @@ import sys
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
 from functools import partial, wraps
@@ -49,6 +50,7 @@ from streamlog.client.produce import producer as aio_producer
 from streamlog.client.produce.partition_queue import Delivery
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, reusable
 from streamlog.client.queues import queue as aio_queue
+from streamlog.client.queues import request_reply
 from streamlog.client.queues.message import Message
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
@@ -493,10 +495,7 @@ class Queue(_Blocking, aio=aio_queue.Queue):
     ) -> None:
         """As the counterpart's, with `extend_ms`; the `handler` runs in `concurrency` threads. An
         interrupt waits for the handlers that run, and settles nothing more."""
-        if not callable(handler):
-            raise TypeError(f"handler is {handler!r}; give a function")
-        check_functions(handler=handler)
-        threads = whole_number("concurrency", concurrency, 1, THREADS_MAX)
+        threads = _threads(handler, concurrency)
 
         @wraps(handler)
         async def handle(message: Message[Any]) -> None:
@@ -568,6 +567,15 @@ class Reading:
                 self._worker.run(end())
 
 
+class Server:
+    """What `Client.serve` gives when it is entered."""
+
+    def __init__(self, aio: request_reply.Server, worker: LoopCalls) -> None:
+        self._aio, self._worker = aio, worker
+
+    wait = _waits(request_reply.Server.wait)
+
+
 class Client(_Blocking, aio=aio_client.Client):
     """As `streamlog.client.Client`; a context manager, whose end closes all that it made."""
 
@@ -595,6 +603,30 @@ class Client(_Blocking, aio=aio_client.Client):
     def queue(self, name: str, **options: Any) -> Queue:
         """A worker's end of the queue with this `name`; `options` as of `Queue`."""
         return self._own(Queue, {"name": name, **options})
+
+    request = _waits(aio_client.Client.request)
+    request_many = _waits(aio_client.Client.request_many)
+
+    @contextmanager
+    def serve(
+        self,
+        topic: str,
+        handler: Callable[[Message[Any]], Any],
+        *,
+        queue: str = "",
+        concurrency: int = 16,
+    ) -> Iterator[Server]:
+        """As the counterpart's, with `topic` and `queue`; the `handler` runs in `concurrency` threads."""
+        with ThreadPoolExecutor(_threads(handler, concurrency), "streamlog server") as pool:
+            handle = partial(_in_pool, self._worker, pool, handler)
+            aio = self._aio.serve(topic, handle, queue=queue, concurrency=concurrency)
+            self._worker.run(aio.__aenter__())
+            try:
+                yield Server(aio, self._worker)
+            except BaseException as error:
+                self._worker.run(aio.__aexit__(type(error), error, None))
+                raise
+            self._worker.run(aio.__aexit__(None, None, None))
 
     def admin(self) -> Admin:
         """Administration."""
@@ -683,10 +715,8 @@ class Worker:
         dead_letter_topic: str | None = None,
         producer: Producer | None = None,
     ) -> None:
-        if not callable(handler):
-            raise TypeError(f"handler is {handler!r}; give a function")
-        check_functions(handler=handler, on_error=on_error if callable(on_error) else None)
-        concurrency = whole_number("concurrency", concurrency, 1, THREADS_MAX)
+        concurrency = _threads(handler, concurrency)
+        check_functions(on_error=on_error if callable(on_error) else None)
         self._calls, aio = _parts_of("consumer", consumer)
         self._pool: ThreadPoolExecutor | None = None
         self._concurrency = concurrency
@@ -722,6 +752,14 @@ class Worker:
     async def _judge(self, record: ConsumerRecord, error: Exception) -> Verdict:
         assert callable(self._on_error)
         return await _in_pool(self._calls, self._pool, self._on_error, record, error)
+
+
+def _threads(handler: object, concurrency: object) -> int:
+    """How many run the handler. Raises TypeError, ValueError."""
+    if not callable(handler):
+        raise TypeError(f"handler is {handler!r}; give a function")
+    check_functions(handler=handler)
+    return whole_number("concurrency", concurrency, 1, THREADS_MAX)
 
 
 async def _in_pool(

@@ -8,6 +8,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from streamlog.client.arguments import check_range
 from streamlog.client.records import Headers
+from streamlog.model.dead_letter import ERROR_CHARACTERS_MAX
 from streamlog.model.settings.queue import DURATION_MS_MAX
 
 Duration = float | timedelta
@@ -22,6 +23,12 @@ def duration_ms(name: str, duration: Duration | None) -> int | None:
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     check_range(f"{name} in seconds", seconds, 0, DURATION_MS_MAX // 1_000)
     return round(seconds * 1_000)
+
+
+def error_text(error: object) -> str:
+    """Short enough for a header."""
+    text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
+    return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
 
 
 class _Source(Protocol[Result]):

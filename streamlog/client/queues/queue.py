@@ -18,11 +18,10 @@ from streamlog.client.errors import ClientError, WrongUse, closed, copy_of
 from streamlog.client.home import Home
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.handlers import Handlers
-from streamlog.client.queues.message import Duration, Message, duration_ms
+from streamlog.client.queues.message import Duration, Message, duration_ms, error_text
 from streamlog.client.queues.settler import Outcome, Settler
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
-from streamlog.model.dead_letter import ERROR_CHARACTERS_MAX
 from streamlog.model.settings.queue import (
     DURATION_MS_MAX,
     RECEIVE_MESSAGES_MAX,
@@ -188,7 +187,7 @@ class Queue:
             if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
                 raise TypeError(f"{each!r:.200} is no message of the queue {self.name}")
         results: set[pb.SettleResult] = set()
-        for outcome in self._send(messages, how, for_ms, _text_of(error)):
+        for outcome in self._send(messages, how, for_ms, error_text(error)):
             if isinstance(told := await outcome, ClientError):
                 raise told
             results.update(told)
@@ -275,8 +274,3 @@ class Queue:
         self._home.check()
         if self._is_closed:
             raise closed("queue")
-
-
-def _text_of(error: object) -> str:
-    text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
-    return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()

@@ -1,0 +1,241 @@
+"""Request and reply: a request is a record of a topic, servers share it through a queue, and replies go to
+partition 0 of TOPIC.replies, where the requester finds them by the correlation id.
+
+A request can not name another topic for its reply: it would write there with the server's rights.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from typing import Any, Final, Protocol, Self
+
+from streamlog.client.arguments import check_text, topic_name, whole_number
+from streamlog.client.callbacks import log_failure
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.errors import (
+    ClientError,
+    QueueUnknown,
+    RecordRejected,
+    RequestFailed,
+    TopicExists,
+    TopicUnknown,
+    WrongUse,
+    closed,
+    copy_of,
+)
+from streamlog.client.operate.admin import Admin
+from streamlog.client.produce.producer import Producer
+from streamlog.client.produce.record_encoder import BYTES_LIKE
+from streamlog.client.queues.handlers import CONCURRENCY_MAX
+from streamlog.client.queues.message import Duration, Message, duration_ms, error_text
+from streamlog.client.queues.queue import Queue
+from streamlog.client.records import ConsumerRecord
+from streamlog.client.transport import Environment
+
+CORRELATION_ID: Final = "streamlog.correlation_id"
+ERROR: Final = "streamlog.error"
+REPLIES_MAX: Final = 1_000
+TOPIC_CONFIG: Final = {"retention.ms": "1d", "segment.ms": "1h"}
+QUEUE_SETTINGS: Final = {"dead.letter.topic": "", "lease.ms": "3s"}
+"""A request whose server died goes to another while its sender still waits."""
+
+
+class _Client(Protocol):
+    def producer(self, **options: Any) -> Producer: ...
+    def consumer(self, **options: Any) -> Consumer: ...
+    def queue(self, name: str, **options: Any) -> Queue: ...
+    def admin(self) -> Admin: ...
+
+
+class _Waiting:
+    def __init__(self, count: int) -> None:
+        self.count = count
+        self.replies: dict[bytes, ConsumerRecord] = {}
+        """By the queue that answered: a request may be served twice."""
+        self.complete: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+
+class Requests:
+    """Of one client. It reads the replies of each topic that it has asked, until it is closed."""
+
+    def __init__(self, client: _Client, environment: Environment) -> None:
+        self._client, self._environment = client, environment
+        self._producer: Producer | None = None
+        self._readers: dict[str, tuple[asyncio.Task[ClientError], asyncio.Future[None]]] = {}
+        self._waiting: dict[bytes | None, _Waiting] = {}
+
+    async def gather(
+        self, topic: str, value: bytes, key: bytes | None, count: int, timeout: Duration
+    ) -> list[ConsumerRecord]:
+        """The replies that came in time. Raises ClientError; TimeoutError if it could not be sent."""
+        waiting = _Waiting(whole_number("replies", count, 1, REPLIES_MAX))
+        if not (timeout_ms := duration_ms("timeout", timeout)):
+            raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")
+        self._producer = self._producer or self._client.producer(linger_ms=0)
+        reader, is_reading = self._reader_of(topic_name(topic))
+        id_ = self._environment.random_bytes(16).hex().encode()
+        expires_at_ms = self._environment.clock.wall_ms() + timeout_ms
+        self._waiting[id_], place = waiting, None
+        try:
+            async with asyncio.timeout(timeout_ms / 1_000):
+                await _unless_ended(reader, is_reading)
+                place = await self._producer.send(
+                    topic,
+                    value,
+                    key=key,
+                    headers={CORRELATION_ID: id_},
+                    expires_at_ms=expires_at_ms,
+                )
+                await _unless_ended(reader, waiting.complete)
+        except TimeoutError:
+            if place is None:
+                why = f"the cluster did not confirm the request to {topic} in {timeout_ms} ms"
+                raise TimeoutError(why) from None
+        finally:
+            del self._waiting[id_]
+        return list(waiting.replies.values())
+
+    async def one(
+        self, topic: str, value: bytes, key: bytes | None, timeout: Duration
+    ) -> ConsumerRecord:
+        """The first reply. Raises as `gather`, and RequestFailed."""
+        for reply in await self.gather(topic, value, key, 1, timeout):
+            if error := dict(reply.headers).get(ERROR):
+                raise RequestFailed(
+                    f"the server of {topic} raised {error.decode(errors='replace')}"
+                )
+            return reply
+        raise TimeoutError(
+            f"no reply to the request to {topic} came in time; does a server run,"
+            " and is this machine's clock right?"
+        )
+
+    async def close(self) -> None:
+        """Requests that wait raise ClientClosed."""
+        for reader, _ in list(self._readers.values()):
+            reader.cancel()
+            await asyncio.wait([reader])
+
+    def _reader_of(self, topic: str) -> tuple[asyncio.Task[ClientError], asyncio.Future[None]]:
+        if topic not in self._readers:
+            is_reading = asyncio.get_running_loop().create_future()
+            self._readers[topic] = asyncio.ensure_future(self._read(topic, is_reading)), is_reading
+        return self._readers[topic]
+
+    async def _read(self, topic: str, is_reading: asyncio.Future[None]) -> ClientError:
+        pair = f"{topic}.replies", 0
+        try:
+            async with self._client.consumer() as consumer:
+                (end,) = (await consumer.end_offsets([pair])).values()
+                consumer.assign([pair], start=end)
+                is_reading.set_result(None)
+                async for reply in consumer:
+                    waiting = self._waiting.get(dict(reply.headers).get(CORRELATION_ID))
+                    if waiting is not None and not waiting.complete.done():
+                        waiting.replies.setdefault(reply.key, reply)
+                        if len(waiting.replies) == waiting.count:
+                            waiting.complete.set_result(None)
+        except TopicUnknown as error:
+            why = f"nobody has served {topic} yet: there is no topic {pair[0]}"
+            return TopicUnknown(why, reason=error.reason, code=error.code)
+        except ClientError as error:
+            return error
+        finally:
+            del self._readers[topic]
+        return closed("client")
+
+
+async def _unless_ended(reader: asyncio.Task[ClientError], wanted: asyncio.Future[Any]) -> None:
+    await asyncio.wait([reader, wanted], return_when=asyncio.FIRST_COMPLETED)
+    if not wanted.done():
+        raise closed("client") if reader.cancelled() else copy_of(reader.result())
+
+
+class Server:
+    """Answers requests while it is entered (`async with`); `Client.serve` makes it of its `client`,
+    `topic`, `handler`, `queue` and `concurrency`."""
+
+    def __init__(
+        self,
+        client: _Client,
+        topic: str,
+        handler: Callable[[Message[Any]], Any],
+        queue: str,
+        concurrency: int,
+    ) -> None:
+        check_text(queue=queue)
+        if not callable(handler):
+            raise TypeError(f"handler is {handler!r}; give a function")
+        self._client, self._topic, self._handler = client, topic_name(topic), handler
+        self._name = queue or f"{topic}.servers"
+        self._concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        self._running: asyncio.Task[None] | None = None
+        self._stack = AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        await self._make_what_is_missing()
+        self._producer = await self._stack.enter_async_context(self._client.producer(linger_ms=0))
+        self._queue = await self._stack.enter_async_context(self._client.queue(self._name))
+        work = self._queue.run(self._answer, concurrency=self._concurrency)
+        self._running = asyncio.ensure_future(work)
+        await asyncio.sleep(0)  # Now it can be stopped.
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """Requests that were begun are answered first; after an error, other servers get them."""
+        assert self._running is not None
+        async with self._stack:
+            if error is None:
+                self._queue.stop()
+                await self._running
+            else:
+                self._running.cancel()
+                await asyncio.gather(self._running, return_exceptions=True)
+
+    async def wait(self) -> None:
+        """For ever; raises what ends the server, such as a right that was revoked."""
+        if self._running is None:
+            raise WrongUse("the server does not run; enter it first, by `with` or `async with`")
+        await asyncio.shield(self._running)
+
+    async def _make_what_is_missing(self) -> None:
+        async with self._client.admin() as admin:
+            for name in (self._topic, f"{self._topic}.replies"):
+                try:
+                    await admin.describe_topic(name)
+                except TopicUnknown:
+                    with suppress(TopicExists):
+                        await admin.create_topic(name, partitions=1, config=TOPIC_CONFIG)
+            try:
+                bindings = (await admin.describe_queue(self._name)).bindings
+            except QueueUnknown:
+                await admin.create_queue(self._name, topic=self._topic, settings=QUEUE_SETTINGS)
+            else:
+                if {each.topic for each in bindings} != {self._topic}:
+                    raise ValueError(f"queue {self._name} reads other topics than {self._topic}")
+
+    async def _answer(self, request: Message[Awaitable[bool]]) -> None:
+        try:
+            value = self._handler(request)
+            value = await value if inspect.isawaitable(value) else value
+            if value is not None and not isinstance(value, BYTES_LIKE):
+                raise TypeError(f"the handler returned {type(value).__name__}; a reply is bytes")
+        except Exception as error:
+            log_failure(self._handler)
+            await self._reply(request, None, error)
+            return
+        try:
+            await self._reply(request, value)
+        except RecordRejected as error:
+            await self._reply(request, None, error)
+
+    async def _reply(
+        self, request: Message[Any], value: Any, error: Exception | None = None
+    ) -> None:
+        headers = [(CORRELATION_ID, dict(request.headers).get(CORRELATION_ID))]
+        headers += [] if error is None else [(ERROR, error_text(error).encode())]
+        topic, key = f"{self._topic}.replies", self._name.encode()
+        await self._producer.send(topic, value, key=key, headers=headers, partition=0)

@@ -86,6 +86,7 @@ def test_the_live_settings_are_these() -> None:
         "fetch.buffer.bytes",
         "groups.alarm.no.progress.ms",
         "groups.alarm.unowned.ms",
+        "groups.consumer.session.timeout.ms",
         "groups.offset.retention.ms",
         "groups.survey.ms",
         "leader.return.ms",

@@ -12,7 +12,7 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  test-faults test-simulated test-exhaustive test-engines test-kafka wheels sanitize crash-states storm fuzz bench cluster clean
+  test-faults test-simulated test-exhaustive test-engines test-kafka test-queues wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -113,6 +113,9 @@ test-engines: install  ## Read with real Spark, Dask, Polars and pandas; needs J
 
 test-kafka: install  ## Kafka's tools, a real Kafka and franz-go's tests judge the Kafka listener; needs Java 17, Maven, Go.
 	$(BIN)/pytest -p no:xdist -rR --reruns $(RERUNS) tests/kafka
+
+test-queues: install  ## Queues and the outbox with real processes; needs PostgreSQL (apt-get install postgresql).
+	$(BIN)/pytest -p no:xdist -rR --reruns $(RERUNS) tests/queues
 
 wheels: install  ## Sources and wheels into dist/: compiled as far as this machine can, and a pure one.
 	deploy/wheels.sh $(BIN)

@@ -33,6 +33,7 @@ COMMANDS: Final = {
     "produce": "records.produce",
     "consume": "records.consume",
     "import": "imports.commands:IMPORT",
+    "outbox": "outbox.commands:OUTBOX",
     "export": "analytics.commands:EXPORT",
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",
@@ -148,6 +149,8 @@ def _wrong_usage(error: BaseException) -> int:
     command = context.command_path if context is not None else "streamlog"
     message = " ".join(message.split()).rstrip(".")
     message = message.replace(": Value error, ", ": ", 1)  # what some versions of typer put there
+    if command.endswith(" outbox") and "extra argument" in message:  # It may be a password.
+        message = "extra arguments; give the DSN as one value: --dsn 'host=db dbname=shop'"
     typer.echo(f"error: {message}; see '{command} --help'", err=True)
     return EXIT_USAGE
 

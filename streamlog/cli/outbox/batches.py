@@ -1,0 +1,150 @@
+"""Batches that any reader can send again or find in the log."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Sequence
+from contextlib import aclosing
+from typing import Final, NamedTuple
+
+from streamlog.cli.outbox.table import Row
+from streamlog.client import Client, ConnectionLost
+from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
+from streamlog.client.connections.connection import LOG_SERVICE
+from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.connections.offset_lookup import OffsetLookup
+from streamlog.client.errors import from_transport, from_wire
+from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_record, headers_fields
+from streamlog.client.transport import TransportError
+from streamlog.model import batch as format_
+from streamlog.model.record_set import encode_payload, new_compressor
+from streamlog.v1 import log_service_pb2 as pb
+from streamlog.v1.batch_pb2 import RecordBatch
+from streamlog.v1.record_pb2 import RecordSet
+
+HEADER: Final = "outbox.id"
+TOKEN_BYTES: Final = 8
+EPOCH_MAX: Final = 2**31 - 1
+TIMEOUT_S: Final = 10
+METADATA_AGE_S: Final = 1
+
+
+class Batch(NamedTuple):
+    """Invariant: it is not in the log before the offset `start`."""
+
+    cluster_id: str
+    topic: str
+    topic_id: int
+    partition: int
+    producer_id: int
+    epoch: int
+    token: str
+    start: int = 0
+
+
+def as_bytes(content: str | bytes | None) -> bytes | None:
+    """Text is UTF-8."""
+    return content.encode() if isinstance(content, str) else content
+
+
+def encoded(row: Row, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
+    """As the record with this index in a batch. Raises ValueError."""
+    headers = [*row.headers, [HEADER, f"{token}:{row.id}"]]
+    fields = headers_fields([(name, as_bytes(value)) for name, value in headers])
+    return encode_record(as_bytes(row.key), as_bytes(row.value), b"", fields + OFFSET_FIELDS[index])
+
+
+class Batches:
+    """Raises ClientError, TimeoutError."""
+
+    def __init__(self, client: Client) -> None:
+        self._client, self._metadata = client, ClusterMetadata(**client.settings)
+        self._compressor = new_compressor()
+        self._producer_id = self._epoch = 0
+        self._refreshed_s = 0.0
+        self.cluster_id = ""
+
+    async def init_producer(self) -> None:
+        """Before anything else."""
+        method, request = LOG_SERVICE + "InitProducer", pb.InitProducerRequest()
+        told = await self._metadata.call_any(
+            method, request, pb.InitProducerResponse, idempotent=True
+        )
+        self._producer_id, self._epoch = told.producer_id, told.producer_epoch
+        self.cluster_id = self._metadata.connections.cluster_id
+
+    async def topic(self, name: str) -> TopicView:
+        """As it was a moment ago."""
+        if time.monotonic() - self._refreshed_s > METADATA_AGE_S:
+            await self._metadata.refresh()
+            self._refreshed_s = time.monotonic()
+        return await self._metadata.topic(name)
+
+    async def new(self, topic: TopicView, partition: int) -> Batch:
+        """With an epoch of its own, which fences the earlier ones."""
+        if self._epoch == EPOCH_MAX:
+            await self.init_producer()
+        self._epoch += 1
+        to = self.cluster_id, topic.name, topic.topic_id, partition
+        return Batch(*to, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES))
+
+    async def end(self, batch: Batch) -> int:
+        """Of its partition."""
+        to = batch.topic_id, batch.partition
+        return (await OffsetLookup(LeaderCalls(self._metadata)).find([to], "latest"))[0].offset
+
+    async def is_stored(self, batch: Batch) -> bool:
+        """By the log itself: a partition forgets a producer when many others have come since."""
+        reading = self._client.read(batch.topic, partitions=[batch.partition], start=batch.start)
+        token = batch.token.encode()
+        async with aclosing(reading.batches()) as parts, asyncio.timeout(TIMEOUT_S) as timeout:
+            async for part in parts:
+                timeout.reschedule(asyncio.get_running_loop().time() + TIMEOUT_S)
+                headers = (header for record in part.records for header in record.headers)
+                if any(name == HEADER and token in (value or b"") for name, value in headers):
+                    return True
+        return False
+
+    async def send(self, batch: Batch, rows: Sequence[Row]) -> None:
+        """One attempt: only a reader that still has the lock may make another."""
+        entry = pb.ProduceEntry(topic_id=batch.topic_id, batch=self._framed(batch, rows))
+        if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
+            raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)
+        async with asyncio.timeout(TIMEOUT_S):
+            stream = await self._metadata.connections.to(address).stream(LOG_SERVICE + "Produce")
+            try:
+                await stream.send(pb.ProduceRequest(entries=[entry]).SerializeToString())
+                await stream.done_sending()
+                answer = pb.ProduceResponse()
+                while (part := await stream.receive()) is not None:
+                    answer.MergeFromString(part)
+            except TransportError as failure:
+                raise from_transport(failure, address) from None
+            finally:
+                stream.cancel()
+        if not answer.results:
+            raise ConnectionLost(f"{address} ended the stream", retriable=True)
+        if answer.results[0].HasField("error"):
+            raise from_wire(answer.results[0].error)
+
+    def _framed(self, batch: Batch, rows: Sequence[Row]) -> RecordBatch:
+        content = b"".join(encoded(row, index, batch.token) for index, row in enumerate(rows))
+        packed = encode_payload(RecordSet.FromString(content), self._compressor)
+        flags = format_.HAS_PRODUCER | packed.codec << format_.CODEC_SHIFT
+        now_ms = self._metadata.environment.clock.wall_ms()
+        framed = RecordBatch(
+            partition=batch.partition,
+            format_and_flags=format_.FORMAT_VERSION | flags,
+            last_offset_delta=len(rows) - 1,
+            record_count=len(rows),
+            first_timestamp_ms=now_ms,
+            max_timestamp_ms=now_ms,
+            producer_id=batch.producer_id,
+            producer_epoch=batch.epoch,
+            uncompressed_bytes=packed.uncompressed_bytes,
+            payload=packed.payload,
+        )
+        framed.payload_crc32c = format_.payload_crc32c(framed, packed.payload)
+        return framed

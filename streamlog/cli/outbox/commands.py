@@ -1,0 +1,63 @@
+"""`streamlog outbox`: its options."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from streamlog.cli.command import Command
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.remote import run
+from streamlog.cli.target import Target
+
+
+def outbox(
+    dsn: Annotated[
+        str | None,
+        typer.Option(
+            "--dsn",
+            metavar="DSN",
+            help="PostgreSQL's URI or connection string. The password comes from ~/.pgpass or"
+            " passfile=FILE.",
+        ),
+    ] = None,
+    table: Annotated[
+        str, typer.Option(metavar="NAME", help="TABLE or SCHEMA.TABLE; case matters.")
+    ] = "outbox",
+    print_sql: Annotated[
+        bool, typer.Option("--print-sql", help="Print the SQL that creates the table, and end.")
+    ] = False,
+    *,
+    target: Target,
+) -> None:
+    """Move the rows of a PostgreSQL table into topics.
+
+    Each committed row is stored once, in order per key, and then deleted. It runs until it is
+    stopped; further readers of the table stand by.
+    """
+    if not (dsn or print_sql):
+        raise CommandFailed(
+            "give --dsn postgresql://USER@HOST/DATABASE, or --print-sql", EXIT_USAGE
+        )
+    try:
+        import psycopg  # noqa: F401 - it also fails for lack of libpq
+    except ImportError:
+        raise CommandFailed(
+            "psycopg is not installed: pip install 'streamlog-platform[postgres]'"
+        ) from None
+    from streamlog.cli.outbox.reader import read_outbox
+    from streamlog.cli.outbox.table import DEFINITION, connection_options, quoted
+
+    if dsn and not print_sql:
+        run(read_outbox(connection_options(dsn), quoted(table), target), target)
+    else:
+        typer.echo(DEFINITION.format(table=quoted(table)))
+
+
+OUTBOX = Command(
+    "outbox",
+    outbox,
+    "streamlog outbox --print-sql",
+    "streamlog outbox --dsn postgresql://reader@db/shop",
+)

@@ -1,0 +1,345 @@
+"""`streamlog outbox` between a real PostgreSQL and real nodes."""
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+from uuid import uuid4
+
+import psycopg
+import pytest
+
+from streamlog.cli.node.local_cluster import LocalCluster, free_ports
+from streamlog.cli.outbox.batches import Batches
+from streamlog.cli.outbox.table import DEFINITION, Row, quoted
+from streamlog.client import Client
+from streamlog.storage.segments.log_state import PRODUCERS_MAX
+
+STREAMLOG = sys.executable, "-m", "streamlog.cli.main"
+STOPPING = """
+import asyncio, os, signal
+from streamlog.cli import main
+from streamlog.cli.outbox.reader import Batches, Table
+real = {step}
+async def stopping(*arguments):
+    if arguments[-1]:
+        {step} = real
+        print("stopped", flush=True)
+        os.kill(os.getpid(), signal.SIGSTOP)
+    await asyncio.shield(real(*arguments))
+{step} = stopping
+main.main()
+"""
+
+
+class Postgres:
+    def __init__(self, directory):
+        self.directory, (self.port,) = directory, free_ports(1)
+        self.dsn = f"host=127.0.0.1 port={self.port} dbname=postgres passfile={directory}/passfile"
+        self.user = "nobody" if os.getuid() == 0 else None
+        self.password = uuid4().hex
+        (directory / "password").write_text(self.password)
+        (directory / "passfile").write_text(f"*:*:*:*:{self.password}")
+        (directory / "passfile").chmod(0o600)
+        if self.user:
+            shutil.chown(directory, self.user)
+        self.run(
+            "initdb",
+            "-N",
+            "-Uowner",
+            "-EUTF8",
+            "--no-locale",
+            "-Ascram-sha-256",
+            "--pwfile=password",
+        )
+
+    def run(self, program, *arguments):
+        found = max(Path("/usr/lib/postgresql").glob(f"*/bin/{program}"), default=None)
+        assert found, "apt-get install postgresql"
+        subprocess.run(
+            [found, "-Ddata", *arguments], user=self.user, cwd=self.directory, check=True
+        )
+
+    def control(self, verb):
+        """It stops as by a crash."""
+        options = f"-h 127.0.0.1 -p {self.port} -k {self.directory} -c synchronous_commit=off"
+        self.run("pg_ctl", verb, "-mimmediate", "-llog", "-o", options)
+
+    def connect(self):
+        return psycopg.connect(self.dsn, user="owner", options="-c synchronous_commit=on")
+
+    def sql(self, statement):
+        with self.connect() as connection:
+            cursor = connection.execute(statement)
+            return cursor.fetchall() if cursor.description else None
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    with tempfile.TemporaryDirectory() as directory:  # Only its owner can enter pytest's.
+        server = Postgres(Path(directory))
+        server.control("start")
+        try:
+            server.sql(f"CREATE USER reader PASSWORD '{server.password}'")
+            yield server
+        finally:
+            server.control("stop")
+
+
+@pytest.fixture(scope="module")
+def cluster(request, tmp_path_factory):
+    nodes, secure = getattr(request, "param", (1, False))
+    cluster = LocalCluster(tmp_path_factory.mktemp("nodes"), nodes, secure=secure)
+    asyncio.run(cluster.start())
+    yield cluster
+    cluster.kill_all()
+
+
+async def until(condition):
+    async with asyncio.timeout(60):
+        while not condition():
+            await asyncio.sleep(0.1)
+
+
+class Outbox:
+    def __init__(self, postgres, cluster, client, log):
+        self.postgres, self.cluster, self.client, self.log = postgres, cluster, client, log
+        self.admin, self.topic, self.readers = client.admin(), uuid4().hex, []
+        self.name = f'public.Odd "%s {{}} $1 {self.topic}'
+        self.sql(DEFINITION + "GRANT SELECT, UPDATE, DELETE ON {table} TO reader")
+
+    def text(self, statement):
+        return statement.replace("{table}", quoted(self.name)).replace("TOPIC", f"'{self.topic}'")
+
+    def sql(self, statement):
+        return self.postgres.sql(self.text(statement))
+
+    def insert(self, rows):
+        self.sql("INSERT INTO {table} (topic, key, value) " + rows)
+
+    def start(self, *more, program=STREAMLOG):
+        options = "-b", self.cluster.bootstrap, "--dsn", f"{self.postgres.dsn} user=reader"
+        with self.log.open("a") as log:
+            command = *program, "outbox", *options, "--table", self.name, *more
+            self.readers.append(subprocess.Popen(command, stdout=log, stderr=log))
+        return self.readers[-1]
+
+    async def stopped_before(self, step):
+        self.insert("VALUES (TOPIC, 'k', '1'), (TOPIC, 'k', '2')")
+        reader = self.start(program=(sys.executable, "-c", STOPPING.format(step=step)))
+        await self.said("stopped")
+        return reader
+
+    async def said(self, words, times=1):
+        await until(lambda: self.log.read_text().count(words) >= times)
+
+    def left(self):
+        return self.sql("SELECT count(*) FROM {table}")[0][0]
+
+    async def values(self, left=0):
+        """By key, when so many rows are left."""
+        await until(lambda: self.left() <= left)
+        found = defaultdict(list)
+        async for record in self.client.read(self.topic):
+            if record.key != b"foreign":
+                found[record.key and record.key.decode()].append(int(record.value))
+        return found
+
+
+@pytest.fixture
+async def box(postgres, cluster, tmp_path):
+    async with Client(cluster.bootstrap, security=cluster.security) as client:
+        box = Outbox(postgres, cluster, client, tmp_path / "log")
+        await box.admin.create_topic(box.topic, partitions=3, config={"max.batch.bytes": 4096})
+        yield box
+        for reader in box.readers:
+            reader.kill()
+            reader.wait()
+    print(told := box.log.read_text()[-5_000:])
+    assert "Traceback" not in told
+
+
+async def test_a_row_arrives_whole_where_the_producer_puts_its_key(box):
+    box.sql("DROP TABLE {table}")
+    assert box.start("--print-sql").wait() == 0
+    box.sql(box.log.read_text().replace("value text", "value bytea"))
+    box.sql(r"""GRANT ALL ON {table} TO reader; INSERT INTO {table} (topic, key, value, headers)
+        VALUES (TOPIC, 'ä', '\x00ff', '{"a": "ö", "b": null, "c": [1]}')""")
+    reader = box.start()
+    await until(lambda: not box.left())
+    await box.client.producer().send(box.topic, b"", key="ä".encode())
+    ours, theirs = [record async for record in box.client.read(box.topic)]
+    assert (ours.partition, ours.key, ours.value) == (theirs.partition, theirs.key, b"\0\xff")
+    assert ours.headers[:-1] == (("a", "ö".encode()), ("b", None), ("c", b"[1]"))
+    reader.send_signal(signal.SIGTERM)
+    assert reader.wait(60) == -signal.SIGTERM
+
+
+async def test_a_late_commit_arrives_and_a_rollback_does_not(box):
+    box.start()
+    with box.postgres.connect() as late, box.postgres.connect() as never:
+        for each in (late, never):
+            each.execute(box.text("INSERT INTO {table} VALUES (DEFAULT, TOPIC, 'k', '1')"))
+        box.insert("VALUES (TOPIC, 'k', '2')")
+        assert await box.values() == {"k": [2]}
+        never.rollback()
+    assert await box.values() == {"k": [2, 1]}
+
+
+@pytest.mark.parametrize("step", ["Table.mark", "Batches.send", "Table.delete"])
+async def test_reader_and_database_crash_before_each_step(box, step):
+    (await box.stopped_before(step)).kill()
+    box.postgres.control("restart")
+    box.insert("VALUES (TOPIC, 'k', '3')")
+    box.start()
+    assert await box.values() == {"k": [1, 2, 3]}
+
+
+async def test_marks_are_durable_whatever_the_server_prefers(box):
+    box.sql("ALTER TABLE {table} ADD CHECK (current_setting('synchronous_commit') = 'on')")
+    box.insert("VALUES (TOPIC, 'k', '1')")
+    reader = box.start()
+    await until(lambda: reader.poll() or not box.left())
+    assert not box.left()
+
+
+async def test_a_downtime_in_which_the_partition_forgets_the_producer(box):
+    (await box.stopped_before("Table.delete")).kill()
+    (partition,) = {record.partition async for record in box.client.read(box.topic)}
+
+    async def produce():
+        others = Batches(box.client)
+        for _ in range(PRODUCERS_MAX // 20):
+            await others.init_producer()
+            batch = await others.new(await others.topic(box.topic), partition)
+            await others.send(batch, [Row(1, box.topic, "foreign", "", [], 0, None)])
+
+    await asyncio.gather(*(produce() for _ in range(20)))
+    box.start()
+    assert await box.values() == {"k": [1, 2]}
+
+
+async def test_a_downtime_in_which_the_batch_is_deleted(box):
+    (await box.stopped_before("Table.delete")).kill()
+    await box.admin.trim({r[:2]: r.offset + 1 async for r in box.client.read(box.topic)})
+    box.start()
+    assert await box.values() == {}
+
+
+async def test_a_paused_reader_is_replaced_and_fenced(box):
+    paused = await box.stopped_before("Batches.send")
+    box.insert("VALUES (TOPIC, 'k', '3')")
+    box.start()
+    assert await box.values() == {"k": [1, 2, 3]}
+    box.log.write_text("")
+    paused.send_signal(signal.SIGCONT)
+    await box.said("standing by")
+    assert await box.values() == {"k": [1, 2, 3]}
+
+
+async def test_marked_rows_go_to_a_topic_made_anew_but_to_no_other_cluster(box):
+    (await box.stopped_before("Batches.send")).kill()
+    await box.admin.delete_topic(box.topic)
+    await box.admin.create_topic(box.topic, partitions=1)
+    box.sql(
+        """UPDATE {table} SET batch = replace(batch, 'cluster_id": "', 'cluster_id": "other')"""
+    )
+    assert box.start().wait(60) == 1
+    await box.said("row 1 was sent to cluster other")
+    box.sql("UPDATE {table} SET batch = replace(batch, 'other', '')")
+    box.start()
+    assert await box.values() == {"k": [1, 2]}
+
+
+async def test_a_bad_row_holds_its_key_and_no_other(box):
+    box.insert("VALUES (TOPIC, 'k', '0'), (TOPIC, 'k', rpad('1', 5000))")
+    box.insert("SELECT TOPIC, 'k', generate_series(2, 2999)")
+    box.insert("VALUES (TOPIC, 'huge', rpad('1', 17000000)), (TOPIC, 'huge', '2')")
+    box.sql("""INSERT INTO {table} (topic, headers) VALUES (TOPIC, '{"": "x"}')""")
+    box.insert("VALUES (TOPIC, NULL, '1'), (TOPIC, 'free', '1')")
+    box.start()
+    assert await box.values(left=3002) == {"k": [0], None: [1], "free": [1]}
+    for words in ("row 2 ", "max.batch.bytes", "row 3001 ", "row 3003 "):
+        await box.said(words)
+    box.sql("DELETE FROM {table} WHERE id IN (3001, 3003)")
+    await box.admin.alter_topic(box.topic, config={"max.batch.bytes": 8192})
+    assert await box.values() == {"k": list(range(3000)), "huge": [2], None: [1], "free": [1]}
+
+
+async def test_rows_wait_for_their_topic(box):
+    box.insert("SELECT 'later', 'k', generate_series(0, 2999)")
+    box.insert("SELECT unnest(ARRAY['', 'a b', repeat('x', 9000), '__queues', TOPIC]), 'k', '1'")
+    box.start()
+    assert await box.values(left=3004) == {"k": [1]}
+    await box.said("row 1 for 'later' waits")
+    box.topic = (await box.admin.create_topic("later")).name
+    assert await box.values(left=4) == {"k": list(range(3000))}
+
+
+async def test_what_waits_is_bounded(box):
+    box.insert("SELECT TOPIC, generate_series(0, 10000), rpad('', 5000)")
+    assert box.start().wait(60) == 1
+    await box.said("over 10,000")
+
+
+async def test_a_wrong_start_ends_with_advice(box):
+    for options, code, words in [
+        (["--table", "missing"], 1, "--print-sql"),
+        (["--dsn", f"{box.postgres.dsn} user=stranger"], 1, "authentication failed"),
+        (["password=hunter2"], 2, "one value"),
+    ]:
+        assert box.start(*options).wait(60) == code
+        await box.said(words)
+    assert "hunter2" not in box.log.read_text()
+    assert box.postgres.password not in box.log.read_text()
+
+
+@pytest.mark.parametrize("cluster", [(1, True)], ids=["closed"], indirect=True)
+async def test_rows_wait_for_the_right_to_write(box):
+    login = box.cluster.admin_login
+    await box.admin.create_user("reader", box.postgres.password)
+
+    def grant(operation):
+        rule = "reader", "--topic", box.topic, "--operation", operation
+        command = *STREAMLOG, "acl", "allow", *rule, "-b", box.cluster.bootstrap
+        subprocess.run(command, env=os.environ | box.cluster.client_environment, check=True)
+
+    grant("read")
+    box.insert("VALUES (TOPIC, 'k', '1')")
+    (password_file := box.postgres.directory / "password").chmod(0o600)
+    box.start("--user", "reader", "--password-file", password_file, "--ca-file", login["ca_file"])
+    await box.said("WRITE")
+    grant("write")
+    assert await box.values() == {"k": [1]}
+
+
+@pytest.mark.parametrize("cluster", [(1, False), (3, False)], ids=["one", "three"], indirect=True)
+async def test_kills_of_readers_nodes_and_the_database_beside_another_producer(box):
+    async def produce():
+        producer = box.client.producer()
+        while True:
+            await producer.send(box.topic, b"", key=b"foreign")
+
+    foreign, nodes, each = asyncio.create_task(produce()), len(box.cluster.addresses), 3_000
+    box.start()
+    await box.said("reading")
+    for turn in range(6):
+        if turn % 3 == 0:
+            box.start()
+            await box.said("standing by", turn // 3 + 1)
+        box.insert(f"SELECT TOPIC, n % 50, n + {turn * each} FROM generate_series(0, {each - 1}) n")
+        await until(lambda: box.left() < each)
+        if turn % 3 == 0:
+            box.readers[-2].kill()
+        elif turn % 3 == 1:
+            box.postgres.control("restart")
+        else:
+            box.cluster.kill(node := turn // 3 % nodes + 1)
+            await box.cluster.restart(node)
+    assert await box.values() == {str(key): list(range(key, 6 * each, 50)) for key in range(50)}
+    assert foreign.cancel()

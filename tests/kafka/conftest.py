@@ -10,17 +10,28 @@ import pytest
 
 from benchmarks.peers import kafka
 from streamlog.cli.node import local_cluster
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.cli.node.local_cluster import HOST, LocalCluster, free_ports
 
 PATIENCE_S = 300
 
 
 class SingleKafka(kafka.Kafka):
+    """Anybody may do anything at `bootstrap`; `sasl_address` wants a login and rights."""
+
     flags = kafka.QUICK_START
 
     def __init__(self, directory):
         super().__init__(directory, nodes=1)
+        controller = self._internal_addresses[1]
+        free = {f"{HOST}:{port}" for port in free_ports(3)}
+        self.sasl_address = min(free - {self.bootstrap, controller})
+        listeners = f"PLAINTEXT://{self.bootstrap},SASL://{self.sasl_address}"
         self.settings = {
+            "listeners": f"{listeners},CONTROLLER://{controller}",
+            "advertised.listeners": listeners,
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SASL_PLAINTEXT",
+            "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+            "listener.name.sasl.scram-sha-256.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
             "min.insync.replicas": 1,
             "offsets.topic.num.partitions": 1,
             "offsets.topic.replication.factor": 1,
@@ -66,14 +77,19 @@ def kafka_tool(java):
 
 
 @pytest.fixture(scope="session")
-def real_kafka(tmp_path_factory):
-    """The address of one broker."""
+def kafka_broker(tmp_path_factory):
     broker = SingleKafka(tmp_path_factory.mktemp("kafka"))
     try:
         asyncio.run(broker.start())
-        yield broker.bootstrap
+        yield broker
     finally:
         broker.stop()
+
+
+@pytest.fixture(scope="session")
+def real_kafka(kafka_broker):
+    """The address of one broker."""
+    return kafka_broker.bootstrap
 
 
 @pytest.fixture(scope="session")

@@ -32,6 +32,7 @@ FILES: Final = (
     "group_service",
     "admin_service",
     "queue_service",
+    "schedule_service",
     "access_service",
     "record",
     "batch",

@@ -138,6 +138,11 @@ class ClusterClock:
         return None
 
     @property
+    def was_confirmed(self) -> bool:
+        """Most nodes have agreed on the time, at some moment since this one started."""
+        return self._was_confirmed
+
+    @property
     def own_ahead_ms(self) -> float:
         """How far this node's own clock is ahead of the time in use."""
         return self.own_wall_ms() - self._origin_ms - self.elapsed_ms()

@@ -38,6 +38,7 @@ COMMANDS: Final = {
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",
     "queue": "queues.commands:QUEUE",
+    "schedule": "queues.schedule:SCHEDULE",
     "offsets": "topics.commands:OFFSETS",
     "partition": "operators.commands:PARTITION",
     "node": "operators.commands:NODE",

@@ -88,6 +88,7 @@ if TYPE_CHECKING:
     from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter
     from streamlog.client.queues.message import Message
     from streamlog.client.queues.queue import Queue
+    from streamlog.client.queues.schedule import ScheduledMessage, SchedulePage
     from streamlog.client.reading import Reading, ReadingProgress
     from streamlog.client.splits import Split
     from streamlog.model.access.entries import (
@@ -184,6 +185,8 @@ __all__ = [
     "RequestFailed",
     "ResourceType",
     "RoleMember",
+    "SchedulePage",
+    "ScheduledMessage",
     "Security",
     "SequenceBroken",
     "Split",
@@ -211,6 +214,7 @@ _LOADED_LATE: Final = (
     ".queues.bindings",
     ".queues.admin",
     ".queues.dead_letter",
+    ".queues.schedule",
     ".splits",
     ".reading",
     ".client",

@@ -17,7 +17,12 @@ from typing import Any, Self, TypeVar
 from weakref import WeakSet, proxy
 
 from streamlog.client.arguments import check_range, check_text
-from streamlog.client.connections.cluster_metadata import CallPolicy, call_policy, parse_bootstrap
+from streamlog.client.connections.cluster_metadata import (
+    CallPolicy,
+    ClusterMetadata,
+    call_policy,
+    parse_bootstrap,
+)
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.connections.shared_channels import SharedChannels
 from streamlog.client.consume.consumer import Consumer
@@ -27,6 +32,7 @@ from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.queues.message import Duration, Message
 from streamlog.client.queues.queue import Queue
 from streamlog.client.queues.request_reply import Requests, Server
+from streamlog.client.queues.schedule import ScheduleOperations
 from streamlog.client.reading import Place, Range, Reading, what_to_read
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
@@ -36,7 +42,7 @@ from streamlog.client.transport import Environment
 MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue)
 
 
-class Client:
+class Client(ScheduleOperations):
     """Where producers, consumers, administration and readings come from; an asynchronous context
     manager, whose end closes all of them.
 
@@ -72,6 +78,7 @@ class Client:
         self._clock = environment.clock
         self._made: WeakSet[Producer | Consumer | Admin | Queue] = WeakSet()
         self._requests = Requests(proxy(self), environment)
+        self._metadata: ClusterMetadata | None = None
         self._closed = False
 
     def producer(self, **options: Any) -> Producer:
@@ -171,6 +178,12 @@ class Client:
             deserializes=any(options.get(f"{part}_deserializer") for part in ("key", "value")),
         )
 
+    def _cluster(self) -> ClusterMetadata:
+        if self._closed:
+            raise closed("client")
+        self._metadata = self._metadata or ClusterMetadata(**self.settings)
+        return self._metadata
+
     def _make(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
         if self._closed:
             raise closed("client")
@@ -195,6 +208,8 @@ class Client:
                 await (each.close(timeout_ms) if isinstance(each, Producer) else each.close())
             except ClientError as error:
                 errors.append(error)
+        if self._metadata is not None:
+            await self._metadata.connections.close()
         await self._channels.close()
         if errors:
             raise errors[0]

@@ -632,6 +632,11 @@ class Client(_Blocking, aio=aio_client.Client):
         """Administration."""
         return self._own(Admin, {})
 
+    schedule = _waits(aio_client.Client.schedule)
+    list_scheduled = _waits(aio_client.Client.list_scheduled)
+    cancel_scheduled = _waits(aio_client.Client.cancel_scheduled)
+    reschedule = _waits(aio_client.Client.reschedule)
+
     @_like(aio_client.Client.read)  # type: ignore[arg-type]  # which an option `self` would break
     def read(self, *args: Any, **kwargs: Any) -> Reading:
         """As the counterpart's."""

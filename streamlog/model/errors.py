@@ -439,6 +439,16 @@ class Reason(Enum):
         "Delete queues that are not used.",
         metadata=("queue",),
     )
+    SCHEDULE_FULL = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The topic's coordinator holds as many scheduled messages, or bytes of them, as it takes.",
+        "Cancel some, or wait until they are due. Keep large values elsewhere.",
+    )
+    SCHEDULE_ID_IN_USE = ReasonInfo(
+        ALREADY_EXISTS,
+        "The id belongs to a scheduled message with another record or time, or to a cancelled one.",
+        "Choose another id. One is free five minutes after its message was sent or cancelled.",
+    )
     # Limits and failures of the node.
     OVERLOADED = ReasonInfo(
         RESOURCE_EXHAUSTED,

@@ -14,6 +14,8 @@ CONSUMER_OFFSETS: Final = "__consumer_offsets"
 """Logs of the coordinators of consumer groups."""
 QUEUES: Final = "__queues"
 """Logs of the coordinators of queues."""
+SCHEDULES: Final = "__schedules"
+"""Logs of the coordinators of scheduled messages."""
 
 
 def is_internal(name: str) -> bool:

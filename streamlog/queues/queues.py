@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
 from replication.log import EntryCodec
 from replication.ports import Ports, Service
@@ -11,6 +12,8 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.queues.coordinator import QueueCoordinators, log_failure
 from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.logs import Logs
+from streamlog.queues.schedule.coordinator import ScheduleCoordinators
+from streamlog.queues.schedule.service import ScheduleService
 from streamlog.queues.service import QueueService
 
 
@@ -21,6 +24,7 @@ class Queues:
         self,
         settings: LiveSettings,
         ports: Ports,
+        clock: ClusterClock,
         cluster: Cluster,
         host: GroupHost,
         codec: EntryCodec,
@@ -30,21 +34,25 @@ class Queues:
         self._calls = LeaderCalls(
             node_id, view, host, broker.partitions, ports.network, log_failure
         )
-        logs = Logs(self._calls, cluster, broker, ports.clock, ports.worker)
+        logs = Logs(self._calls, cluster, broker, clock, ports.worker)
         self.coordinators = QueueCoordinators(
-            settings, cluster, host, codec, ports.clock, logs, ports.random
+            settings, cluster, host, codec, clock, logs, ports.random
         )
         self._service = QueueService(node_id, view, self._calls, self.coordinators)
+        self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)
+        self._schedule_service = ScheduleService(view, self._calls, self.schedules)
 
     def services(self) -> list[Service]:
         """For the listeners."""
-        return [self._service.service(), self._calls.service()]
+        return [self._service.service(), self._schedule_service.service(), self._calls.service()]
 
     async def start(self) -> None:
         """The node knows its metadata already."""
         await self.coordinators.start()
+        await self.schedules.start()
 
     async def stop(self) -> None:
         """Calls that wait fail, and are repeated at other nodes."""
         await self.coordinators.stop()
+        await self.schedules.stop()
         await self._calls.stop()

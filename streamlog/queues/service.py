@@ -6,7 +6,6 @@ first says which topics the user may read, and the second acts only if the queue
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -14,25 +13,18 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from replication.ports import Call, Service
-from streamlog.broker.error_mapping import parse, to_call_failed, to_streamlog_error
+from streamlog.broker.error_mapping import parse
 from streamlog.broker.partition import Partition
-from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.internal_topic import partition_of
-from streamlog.model.cluster_version import QUEUES, version_needed
-from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
 from streamlog.queues.core.definition import check_queue_name
-from streamlog.queues.core.state import PartitionId
-from streamlog.queues.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.queues.forwarding import Forwarding, guarded
+from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.queue import Queue
 from streamlog.queues.v1.leader_service_pb2 import Forwarded, ForwardedAnswer
 from streamlog.v1 import queue_service_pb2 as pb
 
 SERVICE: Final = "streamlog.v1.QueueService"
-TRIES: Final = 100
-RETRY_S: Final = 0.05
-"""While a coordinator is elected."""
 REMEMBERED_MAX: Final = 10_000
 """Queues whose topics a node remembers."""
 
@@ -55,14 +47,14 @@ _METHODS: Final = {
 }
 
 
-class QueueService:
+class QueueService(Forwarding[QueueCoordinator]):
     """Of one node."""
 
     def __init__(
         self, node_id: int, view: ClusterView, calls: LeaderCalls, coordinators: QueueCoordinators
     ) -> None:
-        self._node_id, self._view = node_id, view
-        self._calls, self._coordinators = calls, coordinators
+        super().__init__("queues", view, calls, coordinators)
+        self._node_id = node_id
         self._topics: dict[str, Sequence[str]] = {}
         for name, method in _METHODS.items():
             calls.register(name, Forwarded, partial(self._answer, method))
@@ -72,15 +64,14 @@ class QueueService:
         """For the listeners."""
         handlers = {name: partial(self._forward, name) for name in _METHODS}
         unary = {**handlers, "ListQueues": partial(self._list)}
-        return Service(SERVICE, {name: partial(_guarded, each) for name, each in unary.items()}, {})
+        return Service(SERVICE, {name: partial(guarded, each) for name, each in unary.items()}, {})
 
     # At the node that took the call.
 
     async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
-        topic = await self._internal_topic()
-        to = topic.topic_id, partition_of(queue, len(topic.partitions))
+        to = await self._partition_of(queue)
         known = self._topics.get(queue, ()) if _METHODS[name].reads_topics else ()
         topics = list(filter(call.permit.allows, known))
         while True:
@@ -104,28 +95,6 @@ class QueueService:
             found += (each for each in answer.queues if call.permit.allows(each.name))
         found.sort(key=lambda each: each.name)
         return pb.ListQueuesResponse(queues=found).SerializeToString()
-
-    async def _internal_topic(self) -> Topic:
-        if (state := self._view.state) is None:
-            why = "the node has not joined its cluster yet"
-            raise StreamlogError(Reason.METADATA_UNAVAILABLE, why, retry_after_ms=200)
-        if state.cluster_version < QUEUES:
-            raise StreamlogError(
-                Reason.UNSUPPORTED_VERSION, version_needed("queues", QUEUES, state.cluster_version)
-            )
-        return await self._coordinators.topic.ensured()
-
-    async def _ask(
-        self, to: PartitionId, method: str, request: Message, answer: type[ResponseT]
-    ) -> ResponseT:
-        for _ in range(TRIES):
-            try:
-                return await self._calls.call(to, method, request, answer)
-            except StreamlogError as error:
-                if error.reason is not Reason.LEADER_NOT_AVAILABLE:
-                    raise
-            await asyncio.sleep(RETRY_S)
-        return await self._calls.call(to, method, request, answer)
 
     # At the coordinator.
 
@@ -154,18 +123,3 @@ class QueueService:
                 told.status.coordinator = self._node_id
                 response.queues.append(told)
         return response
-
-    def _coordinator(self, partition: Partition) -> QueueCoordinator:
-        found = self._coordinators.coordinator(partition.group.creation.group_id)
-        if found is None or found.group is not partition.group:
-            raise unavailable("the queue's coordinator is being started")
-        return found
-
-
-async def _guarded(
-    handler: Callable[[Call, bytes], Awaitable[bytes]], call: Call, data: bytes
-) -> bytes:
-    try:
-        return await handler(call, data)
-    except Exception as error:
-        raise to_call_failed(to_streamlog_error(error)) from error

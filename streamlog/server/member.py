@@ -197,5 +197,5 @@ class Member:
             ports.worker,
         )
         gateway = Gateway(settings, replace(ports, clock=clock), broker.services(), view)
-        queues = Queues(settings, replace(ports, clock=clock), cluster, groups, codec, broker)
+        queues = Queues(settings, ports, clock, cluster, groups, codec, broker)
         return cls(clock, store, groups, cluster, consumer_groups, access, broker, gateway, queues)

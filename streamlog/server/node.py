@@ -72,6 +72,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.GroupService",
     "streamlog.v1.AccessService",
     "streamlog.v1.QueueService",
+    "streamlog.v1.ScheduleService",
 )
 BLANK: Final = 0
 """Cluster id of a directory that belongs to no cluster yet."""

@@ -22,7 +22,10 @@ PURE_PACKAGES = (
 )
 """No I/O, time, randomness, asyncio or logging: values in, values out."""
 
-PURE_MODULES = ("streamlog/cluster/membership_rules.py",)
+PURE_MODULES = (
+    "streamlog/cluster/membership_rules.py",
+    *(f"streamlog/queues/schedule/{name}.py" for name in ("decisions", "sorted_items", "state")),
+)
 """The same, in packages that are not."""
 
 NODE_PACKAGES = (

@@ -20,6 +20,7 @@ import sys
 import tarfile
 import tempfile
 from collections.abc import Sequence
+from datetime import timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ from confluent_kafka import TopicPartition
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     Admin,
+    Client,
     Consumer,
     OffsetAndMetadata,
     PartitionAssignment,
@@ -290,6 +292,23 @@ async def add_user(bootstrap: str, name: str) -> str:
         return (await admin.create_api_key(name)).token
 
 
+async def schedule(bootstrap: str, prefix: str) -> list[Any]:
+    """Pending, moved and cancelled messages, enough for a snapshot; returns all that wait."""
+    async with Client(bootstrap, policy=PATIENT) as client:
+        for id_ in (f"{prefix}-{number}" for number in range(11)):
+            await client.schedule("plain", id_.encode(), delay=timedelta(3_650), message_id=id_)
+        assert await client.reschedule("plain", f"{prefix}-5", delay=timedelta(3_649))
+        assert await client.cancel_scheduled("plain", f"{prefix}-6")
+    return await scheduled(bootstrap)
+
+
+async def scheduled(bootstrap: str) -> list[Any]:
+    """What waits for the topic "plain"."""
+    async with Client(bootstrap, policy=PATIENT) as client:
+        page = await client.list_scheduled("plain")
+    return [[each.id, each.due_at_ms, _text(each.value)] for each in page.messages]
+
+
 async def _settled(admin: Admin) -> None:
     while await admin.list_moves():
         await asyncio.sleep(0.05)
@@ -347,6 +366,7 @@ async def make(directory: Path) -> Contents:
         commit_as_kafka(cluster, 20)
         retried = await writer.send_as_producer("stamped")
         found["stopped"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
+        found["stopped"]["scheduled"] = await schedule(cluster.bootstrap, "stopped")
         writer.check(found["stopped"])
         await cluster.stop()
         _keep(work, directory / "stopped")
@@ -361,6 +381,7 @@ async def make(directory: Path) -> Contents:
         keys = {**keys, "late": await add_user(cluster.bootstrap, "late")}
         retried = await writer.send_as_producer("stamped")
         found["killed"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
+        found["killed"]["scheduled"] = await schedule(cluster.bootstrap, "killed")
         writer.check(found["killed"])
     finally:
         cluster.kill_all()

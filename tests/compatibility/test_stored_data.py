@@ -19,6 +19,7 @@ from tests.compatibility.make_archive import (
     as_json,
     commit,
     contents,
+    scheduled,
     send_again,
 )
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
@@ -46,6 +47,7 @@ async def test_stored_data_opens_whole(
         packed.extractall(tmp_path, filter="data")
     stored = json.loads((tmp_path / "contents.json").read_text())[ended]
     retried, keys = stored.pop("retried"), stored.pop("keys", {})
+    waiting = stored.pop("scheduled", None)
     stored.setdefault("access", [])
     directory = tmp_path / ended
     verify(directory)
@@ -54,6 +56,7 @@ async def test_stored_data_opens_whole(
     try:
         await cluster.start()
         assert await contents(cluster.bootstrap) == stored
+        assert waiting is None or await scheduled(cluster.bootstrap) == waiting
         until(lambda: is_known(cluster, retried["entry"], retried["offset"]), "it is a duplicate")
         if "kafka" in stored["topics"]:
             await check_as_kafka(cluster, stored)

@@ -45,6 +45,7 @@ DEFINED = {
     "definition": {"bindings": [{"topic": "orders"}], "settings": {"dead.letter.topic": "spare"}},
 }
 DEFINE = f"DELETE group billing, {READ}, WRITE topic spare"
+SCHEDULED, DUE = {"topic": "orders", "id": "m"}, {"due": {"delay_ms": 10**9}}
 ALTER, DESCRIBE = "ALTER cluster", "DESCRIBE cluster"
 ANYBODY, USERS, NODES = "anybody", "", "nodes"
 CASES: dict[str, tuple[str, dict[str, Any]]] = {
@@ -79,6 +80,10 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "ListQueues": (SEE_GROUP, {}),
     "Receive": (CONSUME, QUEUE),
     "Settle": (CONSUME, {**QUEUE, "settlements": [{"disposition": 1}]}),
+    "Schedule": (WRITE, {**SCHEDULED, **DUE}),
+    "ListScheduled": (READ, {"topic": "orders"}),
+    "CancelScheduled": (WRITE, {**SCHEDULED, "id": "other"}),
+    "Reschedule": (WRITE, {**SCHEDULED, **DUE}),
     "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
     "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
     "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),

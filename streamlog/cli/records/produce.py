@@ -174,7 +174,7 @@ def produce(
 
     With --report -o json a line of JSON tells of each record; -o json alone prints a summary.
     """
-    headers = [_header(text) for text in header or []]
+    headers = [parse_header(text) for text in header or []]
     stamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
     if raw and encoding is not None:
         raise CommandFailed("--raw and --encoding exclude each other", EXIT_USAGE)
@@ -286,7 +286,8 @@ def _parser(
     return parse if null is None else parser.with_null(parse, os.fsencode(null))
 
 
-def _header(text: str) -> tuple[str, bytes | None]:
+def parse_header(text: str) -> tuple[str, bytes | None]:
+    """What `--header` says. Raises CommandFailed."""
     name, equals, value = text.partition("=")
     if not equals or not name:
         raise CommandFailed(f"--header {text!r} is not NAME=VALUE", EXIT_USAGE)

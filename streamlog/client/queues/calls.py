@@ -1,4 +1,4 @@
-"""The calls of QueueService, tried at one node after the other. Nothing is remembered between them."""
+"""The calls of QueueService and ScheduleService, tried at one node after the other."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import ResponseT
 from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest
 
-QUEUE_SERVICE: Final = "/streamlog.v1.QueueService/"
 COORDINATOR_MS: Final = 5_000
 """So long a node may wait for a coordinator to be elected."""
 
@@ -22,8 +21,9 @@ async def call_queues(
 
     A Receive whose answer is lost is repeated; its messages come again after their leases.
     """
+    (service,) = request.DESCRIPTOR.file.services_by_name.values()
     return await metadata.call_any(
-        QUEUE_SERVICE + request.DESCRIPTOR.name.removesuffix("Request"),
+        f"/{service.full_name}/" + request.DESCRIPTOR.name.removesuffix("Request"),
         request,
         response,
         idempotent=not isinstance(request, DeleteQueueRequest | PurgeQueueRequest),

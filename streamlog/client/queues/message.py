@@ -16,12 +16,12 @@ Duration = float | timedelta
 Result = TypeVar("Result", covariant=True)
 
 
-def duration_ms(name: str, duration: Duration | None) -> int | None:
+def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS_MAX) -> int | None:
     """Raises TypeError, ValueError."""
     if duration is None:
         return None
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    check_range(f"{name} in seconds", seconds, 0, DURATION_MS_MAX // 1_000)
+    check_range(f"{name} in seconds", seconds, 0, most_ms // 1_000)
     return round(seconds * 1_000)
 
 

@@ -126,6 +126,12 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "Receive": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),
         "Settle": Rule((_group(_READ, "queue"),), each=_topic(_READ)),
     },
+    "streamlog.v1.ScheduleService": {
+        "Schedule": Rule((_topic(Operation.WRITE, "topic"),), usage=Usage.PRODUCE),
+        "ListScheduled": Rule((_topic(_READ, "topic"),), usage=Usage.FETCH),
+        "CancelScheduled": Rule((_topic(Operation.WRITE, "topic"),)),
+        "Reschedule": Rule((_topic(Operation.WRITE, "topic"),)),
+    },
     "streamlog.v1.AdminService": {
         "CreateTopic": _change(_topic(Operation.CREATE, "name")),
         "AlterTopic": _change(_topic(Operation.ALTER_CONFIGS, "name")),

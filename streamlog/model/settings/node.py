@@ -259,8 +259,8 @@ class NodeConfig:
     # Consumer groups.
     groups_partitions: int = setting(
         IntegerSetting(16, 1, 1_000),
-        "Partitions of __consumer_offsets and __queues, when this node makes them; they never"
-        " change afterwards.",
+        "Partitions of __consumer_offsets, __queues and __schedules, when this node makes them;"
+        " they never change afterwards.",
     )
     groups_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),

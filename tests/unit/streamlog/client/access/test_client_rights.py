@@ -138,6 +138,10 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
     "member": ("Membership FindCoordinator", lambda c: consume(c, group="g", topics=["orders"])),
     "pattern": ("Membership", lambda c: consume(c, group="g", pattern="orders.*")),
     "queue": ("Receive Settle", settle),
+    "schedule": ("Schedule", lambda c: c.schedule("orders", b"", delay=1)),
+    "list_scheduled": ("ListScheduled", lambda c: c.list_scheduled("orders")),
+    "cancel_scheduled": ("CancelScheduled", lambda c: c.cancel_scheduled("orders", "m")),
+    "reschedule": ("Reschedule", lambda c: c.reschedule("orders", "m", delay=1)),
     "worker": ("Membership", work),
 }
 """The call whose rule it has, and others that it must make."""

@@ -1,0 +1,190 @@
+"""The commands below `streamlog schedule`."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.command import Command, Group
+from streamlog.cli.completion import TopicName
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import number_option
+from streamlog.cli.output import Output, OutputOption, counted, printable, say, table
+from streamlog.cli.records.positions import parse_time
+from streamlog.cli.records.printer import text_of
+from streamlog.cli.records.produce import parse_header
+from streamlog.cli.remote import ResultT, policy, run
+from streamlog.cli.target import Target
+from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
+from streamlog.model.settings.quantity import parse_quantity
+
+if TYPE_CHECKING:
+    from streamlog.client import Client, ScheduledMessage
+
+SHOWN_BYTES: Final = 40
+"""Of a key or value in a table."""
+
+Id = Annotated[str, typer.Argument(metavar="ID", help="As 'add' and 'list' print it.")]
+Delay = Annotated[
+    str | None, typer.Option(metavar="DURATION", help="Due so long from now: 30s, 1h30m, 90d.")
+]
+At = Annotated[
+    str | None,
+    typer.Option(
+        metavar="TIME",
+        help="Due then: 2030-01-31T12:00 (local time, or add Z or +02:00), or @ and Unix milliseconds.",
+    ),
+]
+
+
+def add(
+    target: Target,
+    topic: TopicName,
+    value: Annotated[str, typer.Argument(metavar="VALUE", help="Of the record.")],
+    delay: Delay = None,
+    at: At = None,
+    key: Annotated[
+        str | None, typer.Option("--key", "-k", metavar="KEY", help="Of the record.")
+    ] = None,
+    header: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="May be repeated."),
+    ] = None,
+    message_id: Annotated[
+        str | None,
+        typer.Option(
+            "--id", metavar="ID", help="Makes the command safe to repeat. Default: random."
+        ),
+    ] = None,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Have a record produced later; prints its id."""
+    options = _due(delay, at) | {
+        "key": None if key is None else os.fsencode(key),
+        "headers": [parse_header(text) for text in header or []],
+        "message_id": message_id,
+    }
+    id_ = _ask(target, lambda client: client.schedule(topic, os.fsencode(value), **options))
+    say(id_, {"topic": topic, "id": id_}, output)
+
+
+def list_scheduled(
+    target: Target,
+    topic: TopicName,
+    count: Annotated[
+        int, number_option("-n", "--number", meaning="At most so many.")
+    ] = PAGE_MESSAGES,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """List the messages that wait for a topic, the next one first."""
+
+    async def pages(client: Client) -> tuple[list[ScheduledMessage], int, str]:
+        found: list[ScheduledMessage] = []
+        token = ""
+        while True:
+            limit = min(count - len(found), PAGE_MESSAGES_MAX)
+            page = await client.list_scheduled(topic, limit=limit, page_token=token)
+            found += page.messages
+            if not (token := page.next_page_token) or len(found) == count:
+                return found, page.total, page.problem
+
+    found, total, problem = _ask(target, pages)
+    text = f"nothing is scheduled for {topic}"
+    if found:
+        text = f"{table(list(map(_row, found)))}\n{len(found):,} of {counted(total, 'message')}"
+    say(text, {"messages": list(map(_fields, found)), "total": total, "problem": problem}, output)
+    if problem:
+        typer.echo(f"note: due messages wait: {problem}", err=True)
+
+
+def cancel(target: Target, topic: TopicName, id_: Id, output: OutputOption = Output.TABLE) -> None:
+    """Drop a scheduled message; fails if it is too late."""
+    if not _ask(target, lambda client: client.cancel_scheduled(topic, id_)):
+        raise _not_pending(topic, id_)
+    say(f"cancelled {id_}", {"topic": topic, "id": id_}, output)
+
+
+def move(
+    target: Target,
+    topic: TopicName,
+    id_: Id,
+    delay: Delay = None,
+    at: At = None,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Give a message another due time; fails if it is too late."""
+    due = _due(delay, at)
+    if not _ask(target, lambda client: client.reschedule(topic, id_, **due)):
+        raise _not_pending(topic, id_)
+    say(f"moved {id_}", {"topic": topic, "id": id_}, output)
+
+
+def _ask(target: Target, call: Callable[[Client], Awaitable[ResultT]]) -> ResultT:
+    async def work() -> ResultT:
+        from streamlog.client import Client
+
+        async with Client(**target.connection(), policy=policy()) as client:
+            return await call(client)
+
+    return run(work(), target)
+
+
+def _due(delay: str | None, at: str | None) -> dict[str, Any]:
+    if at is not None and delay is None:
+        if (at_ms := parse_time("--at", at)) < time.time() * 1_000:
+            raise CommandFailed(f"--at {at} has passed; --delay 0s is due at once", EXIT_USAGE)
+        return {"at": at_ms}
+    if delay is None or at is not None:
+        raise CommandFailed("give one of --delay and --at", EXIT_USAGE)
+    delay_ms = parse_quantity(delay, "ms")
+    if delay_ms is None or delay.isdigit() or not 0 <= delay_ms <= DELAY_MS_MAX:
+        why = f"--delay is {delay!r}; give 0s to {DELAY_DAYS_MAX}d, with a unit: ms, s, m, h or d"
+        raise CommandFailed(why, EXIT_USAGE)
+    return {"delay": delay_ms / 1_000}
+
+
+def _not_pending(topic: str, id_: str) -> CommandFailed:
+    return CommandFailed(
+        f"{id_!r} is not pending: it was sent or cancelled, or never scheduled;"
+        f" see 'streamlog schedule list {topic}'"
+    )
+
+
+def _head(message: ScheduledMessage) -> dict[str, Any]:
+    state = "sending" if message.is_sending else "pending"
+    return {"id": message.id, "due_at_ms": message.due_at_ms, "state": state}
+
+
+def _row(message: ScheduledMessage) -> dict[str, Any]:
+    return _head(message) | {
+        name: printable(data[:SHOWN_BYTES]) + "..." * (len(data) > SHOWN_BYTES) if data else None
+        for name, data in (("key", message.key), ("value", message.value))
+    }
+
+
+def _fields(message: ScheduledMessage) -> dict[str, Any]:
+    return {
+        **_head(message),
+        **text_of("key", message.key),
+        **text_of("value", message.value),
+        "headers": [{"name": name, **text_of("value", value)} for name, value in message.headers],
+    }
+
+
+SCHEDULE = Group(
+    "schedule",
+    "Records that are produced later.",
+    Command(
+        "add",
+        add,
+        "streamlog schedule add mails 'your trial ends' --delay 30d --id trial-42",
+        "streamlog schedule add mails 'happy new year' --key ada --at 2030-01-01T00:00Z",
+    ),
+    Command("list", list_scheduled, "streamlog schedule list mails -n 10"),
+    Command("cancel", cancel, "streamlog schedule cancel mails trial-42"),
+    Command("move", move, "streamlog schedule move mails trial-42 --delay 2h"),
+)

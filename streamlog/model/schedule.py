@@ -1,0 +1,8 @@
+"""The limits of scheduled messages that clients know, too."""
+
+from typing import Final
+
+DELAY_DAYS_MAX: Final = 3_650
+DELAY_MS_MAX: Final = DELAY_DAYS_MAX * 86_400_000
+PAGE_MESSAGES: Final = 100
+PAGE_MESSAGES_MAX: Final = 1_000

@@ -1,0 +1,83 @@
+"""Brings a client's call from the node that took it to a coordinator."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, Generic
+
+from google.protobuf.message import Message
+
+from replication.ports import Call
+from streamlog.broker.error_mapping import to_call_failed, to_streamlog_error
+from streamlog.broker.partition import Partition
+from streamlog.cluster.metadata.state import Topic
+from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
+from streamlog.coordinators.internal_topic import partition_of
+from streamlog.model.cluster_version import QUEUES, version_needed
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.core.state import PartitionId
+from streamlog.queues.leader_calls import LeaderCalls, ResponseT, unavailable
+
+TRIES: Final = 100
+RETRY_S: Final = 0.05
+"""While a coordinator is elected."""
+
+
+class Forwarding(Generic[CoordinatorT]):
+    """The base of a service whose calls the coordinators of one internal topic answer."""
+
+    def __init__(
+        self,
+        what: str,
+        view: ClusterView,
+        calls: LeaderCalls,
+        coordinators: Coordinators[CoordinatorT],
+    ) -> None:
+        """`what` they coordinate, for errors."""
+        self._what, self._view = what, view
+        self._calls, self._coordinators = calls, coordinators
+
+    async def _partition_of(self, key: str) -> PartitionId:
+        topic = await self._internal_topic()
+        return topic.topic_id, partition_of(key, len(topic.partitions))
+
+    async def _internal_topic(self) -> Topic:
+        if (state := self._view.state) is None:
+            why = "the node has not joined its cluster yet"
+            raise StreamlogError(Reason.METADATA_UNAVAILABLE, why, retry_after_ms=200)
+        if state.cluster_version < QUEUES:
+            raise StreamlogError(
+                Reason.UNSUPPORTED_VERSION,
+                version_needed(self._what, QUEUES, state.cluster_version),
+            )
+        return await self._coordinators.topic.ensured()
+
+    async def _ask(
+        self, to: PartitionId, method: str, request: Message, answer: type[ResponseT]
+    ) -> ResponseT:
+        for _ in range(TRIES):
+            try:
+                return await self._calls.call(to, method, request, answer)
+            except StreamlogError as error:
+                if error.reason is not Reason.LEADER_NOT_AVAILABLE:
+                    raise
+            await asyncio.sleep(RETRY_S)
+        return await self._calls.call(to, method, request, answer)
+
+    def _coordinator(self, partition: Partition) -> CoordinatorT:
+        found = self._coordinators.coordinator(partition.group.creation.group_id)
+        if found is None or found.group is not partition.group:
+            raise unavailable("the coordinator is being started")
+        return found
+
+
+async def guarded(
+    handler: Callable[[Call, bytes], Awaitable[bytes]], call: Call, data: bytes
+) -> bytes:
+    """Raises CallFailed for any error."""
+    try:
+        return await handler(call, data)
+    except Exception as error:
+        raise to_call_failed(to_streamlog_error(error)) from error

@@ -1,0 +1,127 @@
+"""The coordinators of `__schedules` on a node; one that leads has a sender for each of its topics."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any
+
+from replication.cluster_clock import ClusterClock
+from replication.errors import StateMachineFailed
+from replication.group import GroupHost, ReplicatedGroup
+from replication.log import EntryCodec
+from replication.transport.tasks import TaskOwner
+from streamlog.cluster.cluster import Cluster
+from streamlog.coordinators.coordinator import Coordinator
+from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.model.internal_topics import SCHEDULES
+from streamlog.model.settings.live import LiveSettings
+from streamlog.queues.coordinator import log_failure
+from streamlog.queues.leader_calls import unavailable
+from streamlog.queues.logs import Logs
+from streamlog.queues.schedule.sender import Sender
+from streamlog.queues.schedule.state import Command, ScheduleMachine, State
+from streamlog.queues.v1.schedules_pb2 import ScheduleChange
+
+
+class Senders:
+    """Of a partition, for one term."""
+
+    def __init__(self, state: Callable[[], State], make: Callable[[int], Sender]) -> None:
+        self._state, self._make = state, make
+        self._missing = asyncio.Event()
+        self.running: dict[int, Sender] = {}
+
+    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+        return [self._start_missing()]
+
+    def end(self, reason: Exception) -> None:
+        pass
+
+    def wake(self, topic_id: int) -> None:
+        """Its schedule has changed."""
+        sender = self.running.get(topic_id)
+        (sender.changed if sender else self._missing).set()
+
+    async def _start_missing(self) -> None:
+        tasks = TaskOwner(log_failure)
+        try:
+            while True:
+                for topic_id in sorted(self._state().keys() - self.running.keys()):
+                    self.running[topic_id] = self._make(topic_id)
+                    tasks.start(self._run(topic_id), f"schedule of topic {topic_id}")
+                await self._missing.wait()
+                self._missing.clear()
+        finally:
+            await tasks.stop()
+
+    async def _run(self, topic_id: int) -> None:
+        await self.running[topic_id].run(self._state)
+        del self.running[topic_id]
+
+
+class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
+    """Of one partition."""
+
+    _clock: ClusterClock
+
+    def __init__(
+        self,
+        codec: EntryCodec,
+        clock: ClusterClock,
+        settings: LiveSettings,
+        logs: Logs,
+        group: ReplicatedGroup,
+    ) -> None:
+        super().__init__(group, ScheduleMachine(), codec, clock, settings)
+        self._logs = logs
+
+    def now_ms(self) -> int:
+        """Raises LEADER_NOT_AVAILABLE while the time is a guess: that may be years ahead."""
+        if not self._clock.was_confirmed:
+            raise unavailable("the clocks of most nodes have not agreed on the time yet")
+        return self._clock.wall_ms()
+
+    def begin(self) -> Senders:
+        make = partial(Sender, execute=self.execute, logs=self._logs, now_ms=self.now_ms)
+        return Senders(lambda: self.state, make)
+
+    def follow(self, leading: Senders, records: Sequence[ScheduleChange], state: State) -> None:
+        for each in records:
+            leading.wake(each.topic_id)
+
+    def machine_failed(self, failure: StateMachineFailed) -> None:
+        log_failure(failure)
+
+    def task_failed(self, error: BaseException) -> None:
+        log_failure(error)
+
+
+class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
+    """Of a node; as many, with as many replicas, as those of consumer groups."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        cluster: Cluster,
+        host: GroupHost,
+        codec: EntryCodec,
+        clock: ClusterClock,
+        logs: Logs,
+    ) -> None:
+        topic = InternalTopic(
+            SCHEDULES,
+            settings,
+            cluster,
+            lambda now: (now.groups_partitions, now.groups_replication_factor),
+        )
+        super().__init__(topic, cluster, host)
+        self._make = partial(ScheduleCoordinator, codec, clock, settings, logs)
+
+    def make(self, group: ReplicatedGroup) -> ScheduleCoordinator:
+        return self._make(group)
+
+    def failed(self, error: BaseException) -> None:
+        log_failure(error)

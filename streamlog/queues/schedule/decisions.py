@@ -1,0 +1,110 @@
+"""What a call or the passing of time changes in a schedule. Each decision may be asked for twice."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice, takewhile
+from typing import Final
+
+from replication.runtime.machine import Decision
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.schedule.state import CANCELLED, EMPTY, PENDING, Entry, State
+from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.queues.v1.schedules_pb2 import ScheduleChange, ScheduleEntry, ScheduleRound
+from streamlog.v1 import schedule_service_pb2 as pb
+
+PENDING_MAX: Final = 100_000
+PENDING_BYTES_MAX: Final = 32 << 20
+ENDED_MAX: Final = 200_000
+"""These three are of one coordinator."""
+REMEMBERED_MS: Final = 300_000
+"""The id of a message that was sent or cancelled."""
+STEP_ENTRIES: Final = 250
+"""Sent or forgotten by one change."""
+ROUND_BYTES: Final = 512 << 10
+
+Decided = Decision[ScheduleChange]
+
+
+def add(topic_id: int, entry: ScheduleEntry, state: State) -> Decided:
+    """Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL, OVERLOADED."""
+    known = state.get(topic_id, EMPTY).by_id.get(entry.id)
+    if known is None:
+        _check_room(state, entry.ByteSize())
+        change = ScheduleChange(topic_id=topic_id, added=entry)
+        return Decision((change,), pb.ScheduleResponse(created=True))
+    if known.state != CANCELLED and known.parsed().fingerprint == entry.fingerprint:
+        return Decision((), pb.ScheduleResponse())
+    which = "that was cancelled" if known.state == CANCELLED else "with another record or time"
+    why = f"id {entry.id!r} belongs to a message {which}; choose another id"
+    raise StreamlogError(Reason.SCHEDULE_ID_IN_USE, why)
+
+
+def _check_room(state: State, size_bytes: int) -> None:
+    count = sum(len(each.pending) for each in state.values())
+    held_bytes = sum(each.pending_bytes for each in state.values())
+    if count >= PENDING_MAX or held_bytes + size_bytes > PENDING_BYTES_MAX:
+        raise StreamlogError(
+            Reason.SCHEDULE_FULL,
+            f"the topic's coordinator holds {count:,} scheduled messages of {held_bytes:,} bytes, and"
+            f" takes {PENDING_MAX:,} or {PENDING_BYTES_MAX:,} bytes; cancel some, or wait until they are due",
+        )
+    if sum(len(each.ended) for each in state.values()) >= ENDED_MAX:
+        why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, the most that it takes"
+        raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
+
+
+def cancel(topic_id: int, id_: str, now_ms: int, state: State) -> Decided:
+    """If it is pending."""
+    if (found := state.get(topic_id, EMPTY).state_of(id_)) != PENDING:
+        return Decision((), pb.CancelScheduledResponse(state=found))
+    change = ScheduleChange(topic_id=topic_id, cancelled=id_, time_ms=now_ms)
+    return Decision((change,), pb.CancelScheduledResponse(state=CANCELLED))
+
+
+def move(topic_id: int, id_: str, due_ms: int, state: State) -> Decided:
+    """If it is pending."""
+    found = state.get(topic_id, EMPTY).state_of(id_)
+    change = ScheduleChange(topic_id=topic_id, moved=id_, time_ms=due_ms)
+    return Decision((change,) if found == PENDING else (), pb.RescheduleResponse(state=found))
+
+
+def begin_round(topic: Topic, outbox: Outbox, now_ms: int, state: State) -> Decided:
+    """Of the first that are due, unless there is a round."""
+    schedule = state.get(topic.topic_id, EMPTY)
+    room_bytes = min(ROUND_BYTES, topic.config.max_batch_bytes)
+    ids = [each.id for each in fitting(_before(schedule.pending, now_ms), room_bytes)]
+    began = ScheduleRound(outbox=outbox, partition_count=len(topic.partitions), ids=ids)
+    change = ScheduleChange(topic_id=topic.topic_id, began=began)
+    return Decision((change,) if ids and schedule.round is None else (), None)
+
+
+def end_round(topic_id: int, sent: ScheduleRound, now_ms: int, state: State) -> Decided:
+    """All of it is in the topic."""
+    change = ScheduleChange(topic_id=topic_id, sent=True, time_ms=now_ms)
+    return Decision((change,) if state.get(topic_id, EMPTY).round == sent else (), None)
+
+
+def forget(topic_id: int, now_ms: int, state: State) -> Decided:
+    """The first ids that were remembered long enough."""
+    old = list(_before(state.get(topic_id, EMPTY).ended, now_ms - REMEMBERED_MS))
+    return Decision((ScheduleChange(topic_id=topic_id, forgotten=len(old)),) if old else (), None)
+
+
+def drop(topic_id: int, _: State) -> Decided:
+    """The topic is deleted."""
+    return Decision((ScheduleChange(topic_id=topic_id, dropped=True),), None)
+
+
+def fitting(entries: Iterable[Entry], room_bytes: int) -> Iterator[Entry]:
+    """The first, and as many more as fit."""
+    for number, entry in enumerate(entries):
+        if (room_bytes := room_bytes - len(entry.stored)) < 0 and number:
+            return
+        yield entry
+
+
+def _before(entries: Iterable[Entry], time_ms: int) -> Iterator[Entry]:
+    """Exclusive: a delay began somewhere within its first millisecond."""
+    return takewhile(lambda each: each.time_ms < time_ms, islice(entries, STEP_ENTRIES))

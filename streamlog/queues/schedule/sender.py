@@ -1,0 +1,101 @@
+"""Produces the due messages of one topic, a round at a time, and forgets their ids later."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Final
+
+from streamlog.broker.error_mapping import to_streamlog_error
+from streamlog.queues.leader_calls import unavailable
+from streamlog.queues.logs import Logs
+from streamlog.queues.schedule import decisions
+from streamlog.queues.schedule.state import Command, Schedule, State
+from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.queues.v1.schedules_pb2 import ScheduleRound
+from streamlog.v1.record_pb2 import Record
+
+RETRY_S: Final = 0.1
+SLEEP_MS_MAX: Final = 5_000
+"""So soon it notices that the clock was set, or the topic deleted."""
+FORGET_LATE_MS: Final = 1_000
+"""So that one change forgets many."""
+
+
+class Sender:
+    """For one term of its coordinator."""
+
+    def __init__(
+        self,
+        topic_id: int,
+        execute: Callable[[Command], Awaitable[object]],
+        logs: Logs,
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._topic_id, self._execute, self._logs, self._now_ms = topic_id, execute, logs, now_ms
+        self._outbox, self._outbox_is_used = Outbox(), True
+        self._stored: dict[int, None] = {}
+        """Partitions that have their batch of the round."""
+        self.changed = asyncio.Event()
+        self.problem = ""
+
+    async def run(self, state: Callable[[], State]) -> None:
+        """Until the schedule is empty."""
+        while schedule := state().get(self._topic_id):
+            self.changed.clear()
+            try:
+                await self._step(schedule)
+            except Exception as error:
+                self.problem = to_streamlog_error(error).message
+                await asyncio.sleep(RETRY_S)
+
+    async def _step(self, schedule: Schedule) -> None:
+        topic_id, now_ms = self._topic_id, self._now_ms()
+        due_ms = next((each.time_ms for each in schedule.pending), inf)
+        ended_ms = next((each.time_ms for each in schedule.ended), inf)
+        forget_ms = ended_ms + decisions.REMEMBERED_MS + FORGET_LATE_MS
+        if self._logs.is_deleted(topic_id):
+            await self._execute(partial(decisions.drop, topic_id))
+        elif forget_ms < now_ms:
+            await self._execute(partial(decisions.forget, topic_id, now_ms))
+        elif schedule.round is not None:
+            await self._send(schedule, schedule.round, now_ms)
+            self.problem = ""
+        elif self._outbox_is_used:  # Ahead of time: it may take a call to the metadata's leader.
+            self._outbox = await self._logs.next_outbox(self._outbox, (topic_id, 0))
+            self._outbox_is_used = False
+        elif due_ms < now_ms:
+            if (topic := self._logs.view.topic_by_id(topic_id)) is None:
+                raise unavailable("the coordinator does not know the topic yet")
+            self._outbox_is_used, self._stored = True, {}
+            await self._execute(partial(decisions.begin_round, topic, self._outbox, now_ms))
+        else:
+            self.problem = ""
+            sleep_ms = min(min(due_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(sleep_ms / 1_000):
+                    await self.changed.wait()
+
+    async def _send(self, schedule: Schedule, round_: ScheduleRound, now_ms: int) -> None:
+        batches: dict[int, list[Record]] = {}
+        for id_ in round_.ids:
+            record = schedule.entry(id_).parsed().record
+            record.timestamp_delta_ms = now_ms
+            key = record.key if record.HasField("key") else id_.encode()
+            batches.setdefault(zlib.crc32(key) % round_.partition_count, []).append(record)
+
+        async def append(partition: int) -> None:
+            outbox = Outbox(partition=partition)
+            outbox.MergeFrom(round_.outbox)
+            await self._logs.append(outbox, batches[partition])
+            self._stored[partition] = None
+
+        appends = (append(each) for each in batches if each not in self._stored)
+        for error in await asyncio.gather(*appends, return_exceptions=True):
+            if error is not None:
+                raise error
+        await self._execute(partial(decisions.end_round, self._topic_id, round_, self._now_ms()))

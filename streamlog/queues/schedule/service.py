@@ -1,0 +1,164 @@
+"""ScheduleService: takes a call on any node, and has it checked and answered by the topic's coordinator."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Awaitable, Callable
+from functools import partial
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from google.protobuf.message import Message
+
+from replication.ports import Call, Service
+from streamlog.broker.error_mapping import parse
+from streamlog.broker.partition import Partition
+from streamlog.cluster.metadata.state import Topic
+from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.record_set import HEADERS_MAX
+from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
+from streamlog.queues.forwarding import Forwarding, guarded
+from streamlog.queues.leader_calls import LeaderCalls
+from streamlog.queues.schedule import decisions
+from streamlog.queues.schedule.coordinator import ScheduleCoordinator, ScheduleCoordinators
+from streamlog.queues.schedule.state import EMPTY, PENDING
+from streamlog.queues.topics import require_topics
+from streamlog.queues.v1.schedules_pb2 import ScheduleEntry
+from streamlog.v1 import schedule_service_pb2 as pb
+from streamlog.v1.record_pb2 import Record
+
+SERVICE: Final = "streamlog.v1.ScheduleService"
+ID_BYTES_MAX: Final = 128
+HEADER_NAME_BYTES_MAX: Final = 255
+RECORD_BYTES_MAX: Final = 2 << 20
+PAGE_BYTES: Final = 1 << 20
+
+
+class ScheduleService(Forwarding[ScheduleCoordinator]):
+    """Of one node."""
+
+    def __init__(
+        self, view: ClusterView, calls: LeaderCalls, coordinators: ScheduleCoordinators
+    ) -> None:
+        super().__init__("scheduled messages", view, calls, coordinators)
+        for name, method in _METHODS.items():
+            calls.register(name, method.request, partial(self._answer, method))
+
+    def service(self) -> Service:
+        """For the listeners."""
+        unary = {name: partial(guarded, partial(self._forward, name)) for name in _METHODS}
+        return Service(SERVICE, unary, {})
+
+    async def _forward(self, name: str, _: Call, data: bytes) -> bytes:
+        request: Any = parse(_METHODS[name].request, data)
+        request.DiscardUnknownFields()
+        check_not_internal(request.topic)
+        to = await self._partition_of(request.topic)
+        return (await self._ask(to, name, request, _METHODS[name].response)).SerializeToString()
+
+    async def _answer(self, method: _Method, at: Partition, request: Any) -> Any:
+        await require_topics(self._view, [request.topic])
+        topic = self._view.topic(request.topic)
+        assert topic is not None
+        return await method.answer(self._coordinator(at), topic, request)
+
+
+async def _schedule(at: ScheduleCoordinator, topic: Topic, asked: pb.ScheduleRequest) -> object:
+    if not (0 < len(asked.id.encode()) <= ID_BYTES_MAX and asked.id.isprintable()):
+        shown = asked.id[: ID_BYTES_MAX + 1]
+        raise _invalid(f"id is {shown!r}; give 1 to {ID_BYTES_MAX} bytes of printable text")
+    entry = ScheduleEntry(
+        id=asked.id,
+        time_ms=_due_ms(asked.due, at.now_ms()),
+        state=PENDING,
+        record=_record(topic, asked),
+        fingerprint=zlib.crc32(asked.SerializeToString(deterministic=True)),
+    )
+    return await at.execute(partial(decisions.add, topic.topic_id, entry))
+
+
+async def _cancel(
+    at: ScheduleCoordinator, topic: Topic, asked: pb.CancelScheduledRequest
+) -> object:
+    return await at.execute(partial(decisions.cancel, topic.topic_id, asked.id, at.now_ms()))
+
+
+async def _move(at: ScheduleCoordinator, topic: Topic, asked: pb.RescheduleRequest) -> object:
+    due_ms = _due_ms(asked.due, at.now_ms())
+    return await at.execute(partial(decisions.move, topic.topic_id, asked.id, due_ms))
+
+
+async def _list(at: ScheduleCoordinator, topic: Topic, asked: pb.ListScheduledRequest) -> object:
+    limit = asked.limit if asked.HasField("limit") else PAGE_MESSAGES
+    if limit > PAGE_MESSAGES_MAX:
+        raise _invalid(f"limit is {limit}; allowed are 0 to {PAGE_MESSAGES_MAX:,}")
+    token = re.fullmatch(r"(-?[0-9]{1,19})\.([0-9]{1,20})", asked.page_token)
+    if asked.page_token and not token:
+        raise _invalid(f"page_token is {asked.page_token[:50]!r}; give a page's next_page_token")
+    schedule = await at.read(lambda state: state.get(topic.topic_id, EMPTY))
+    start = (int(token[1]), int(token[2])) if token else ()
+    entries = list(islice(schedule.pending.starting_at(start), limit + 1))
+    sender = at.leading().running.get(topic.topic_id)
+    page = pb.ListScheduledResponse(
+        total=len(schedule.pending), problem=sender.problem if sender else ""
+    )
+    for each in decisions.fitting(entries[:limit], PAGE_BYTES):
+        state, record = schedule.state_of(each.id), each.parsed().record
+        page.messages.add(id=each.id, due_at_ms=each.time_ms, state=state, record=record)
+    if limit and (rest := entries[len(page.messages) :]):
+        page.next_page_token = f"{rest[0].time_ms}.{rest[0].sequence}"
+    return page
+
+
+class _Method(NamedTuple):
+    request: type[Message]
+    response: type[Message]
+    answer: Callable[[ScheduleCoordinator, Topic, Any], Awaitable[object]]
+
+
+_METHODS: Final = {
+    "Schedule": _Method(pb.ScheduleRequest, pb.ScheduleResponse, _schedule),
+    "ListScheduled": _Method(pb.ListScheduledRequest, pb.ListScheduledResponse, _list),
+    "CancelScheduled": _Method(pb.CancelScheduledRequest, pb.CancelScheduledResponse, _cancel),
+    "Reschedule": _Method(pb.RescheduleRequest, pb.RescheduleResponse, _move),
+}
+
+
+def _due_ms(due: pb.DueTime, now_ms: int) -> int:
+    if due.WhichOneof("time") is None:
+        raise _invalid("due is empty; give delay_ms or at_ms")
+    due_ms = due.at_ms if due.HasField("at_ms") else now_ms + due.delay_ms
+    if abs(due_ms - now_ms) > DELAY_MS_MAX:  # In the past, too: those were seconds.
+        raise _invalid(
+            f"the due time is {due_ms} in Unix milliseconds, and it is {now_ms} now;"
+            f" they may be {DELAY_DAYS_MAX:,} days apart"
+        )
+    return due_ms
+
+
+def _record(topic: Topic, asked: pb.ScheduleRequest) -> Record:
+    if len(asked.headers) > HEADERS_MAX:
+        raise _invalid(f"there are {len(asked.headers)} headers; allowed are {HEADERS_MAX}")
+    for header in asked.headers:
+        if not 0 < (size := len(header.name.encode())) <= HEADER_NAME_BYTES_MAX:
+            raise _invalid(f"a header's name has {size} bytes; give 1 to {HEADER_NAME_BYTES_MAX}")
+    record = Record(
+        key=asked.key if asked.HasField("key") else None,
+        value=asked.value if asked.HasField("value") else None,
+        headers=asked.headers,
+    )
+    if record.ByteSize() > (most := min(topic.config.max_batch_bytes, RECORD_BYTES_MAX)):
+        raise StreamlogError(
+            Reason.BATCH_TOO_LARGE,
+            f"the record has {record.ByteSize():,} bytes; a scheduled one may have {most:,}"
+            f" (the topic's max.batch.bytes, up to {RECORD_BYTES_MAX:,})",
+            {"max_batch_bytes": str(most)},
+        )
+    return record
+
+
+def _invalid(why: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, why)

@@ -1,0 +1,77 @@
+"""An immutable sorted collection. A change copies one chunk and the list of chunks.
+
+The runtime keeps several states of a machine at once, so a SortedList would be copied whole each time.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any, Final, Generic, TypeVar
+
+CHUNK_ITEMS: Final = 256
+"""Invariant: each chunk but the last has at least so many, and each fewer than twice as many."""
+
+Item = TypeVar("Item")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class SortedItems(Generic[Item]):
+    """No two have the same key."""
+
+    _key: Callable[[Item], Any]
+    _chunks: list[list[Item]]
+    _count: int
+
+    @classmethod
+    def of(cls, key: Callable[[Item], Any], items: Iterable[Item]) -> SortedItems[Item]:
+        """In any order."""
+        ordered = sorted(items, key=key)
+        return cls(key, _chunked(ordered), len(ordered))
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Item]:
+        return chain.from_iterable(self._chunks)
+
+    def starting_at(self, key: object) -> Iterator[Item]:
+        """Those with this key or a greater one."""
+        number, start, _ = self._find(key)
+        return chain(self._chunks[number][start:], *self._chunks[number + 1 :])
+
+    def get(self, key: object) -> Item | None:
+        """The one with this key."""
+        number, start, end = self._find(key)
+        return self._chunks[number][start] if start < end else None
+
+    def with_item(self, item: Item) -> SortedItems[Item]:
+        """It replaces the one with its key."""
+        return self._replaced(self._key(item), [item])
+
+    def without(self, item: Item) -> SortedItems[Item]:
+        """Without the one with its key."""
+        return self._replaced(self._key(item), [])
+
+    def _find(self, key: Any) -> tuple[int, int, int]:
+        number = bisect_right(self._chunks, key, lo=1, key=lambda chunk: self._key(chunk[0])) - 1
+        chunk = self._chunks[number]
+        start = bisect_left(chunk, key, key=self._key)
+        return number, start, start + (start < len(chunk) and self._key(chunk[start]) == key)
+
+    def _replaced(self, key: object, items: list[Item]) -> SortedItems[Item]:
+        number, start, end = self._find(key)
+        chunks, chunk = self._chunks.copy(), self._chunks[number].copy()
+        chunk[start:end] = items
+        if len(chunk) < CHUNK_ITEMS and number + 1 < len(chunks):
+            chunk += chunks.pop(number + 1)
+        chunks[number : number + 1] = _chunked(chunk) if chunk or not number else []
+        return SortedItems(self._key, chunks, self._count + len(items) - (end - start))
+
+
+def _chunked(items: list[Item]) -> list[list[Item]]:
+    if len(items) < 2 * CHUNK_ITEMS:
+        return [items]
+    return _chunked(items[: len(items) // 2]) + _chunked(items[len(items) // 2 :])

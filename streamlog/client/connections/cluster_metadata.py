@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
@@ -34,6 +34,7 @@ from streamlog.client.errors import (
     ConnectionLost,
     PermissionDenied,
     TlsFailed,
+    TopicUnknown,
     copy_of,
     from_wire,
     is_denial,
@@ -62,6 +63,8 @@ TOPIC_NAME_CHARACTERS_MAX: Final = 249
 
 PartitionId = tuple[int, int]
 """Topic id and partition number."""
+
+_FoundT = TypeVar("_FoundT")
 
 
 @dataclass(slots=True)
@@ -264,6 +267,18 @@ class ClusterMetadata:
             self._sought.pop(name, None)
         self._tracked[name] = None
         return view
+
+    async def by_current_ids(self, look_up: Callable[[], Awaitable[_FoundT]]) -> _FoundT:
+        """Repeats it once when a topic is gone: it may have been made anew since its id was learned."""
+        remembered = list(self._names)
+        try:
+            return await look_up()
+        except TopicUnknown:
+            if remembered:
+                await self.refresh()
+            if all(topic_id in self._names for topic_id in remembered):
+                raise
+        return await look_up()
 
     async def partition_ids(
         self, pairs: Iterable[TopicPartition]

@@ -498,9 +498,14 @@ class Admin(
         """
         if not isinstance(position, str):
             position = milliseconds("position", position)
-        ids = await self._metadata.partition_ids(topic_partitions(partitions))
-        found = await self._lookup.find(list(ids.values()), position)
-        return dict(zip(ids, found, strict=True))
+        pairs = topic_partitions(partitions)
+
+        async def look_up() -> dict[TopicPartition, OffsetAtTime]:
+            ids = await self._metadata.partition_ids(pairs)
+            found = await self._lookup.find(list(ids.values()), position)
+            return dict(zip(ids, found, strict=True))
+
+        return await self._metadata.by_current_ids(look_up)
 
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
         """Delete, for ever, the records below an offset of each partition.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from streamlog.client.arguments import (
@@ -106,7 +107,8 @@ class GroupOperations:
         commits = {names.pair(each): view(CommittedOffset, each) for each in told.offsets}
         unowned = names.pairs(told.unowned)
         pairs = sorted({**dict.fromkeys([*owners, *targets, *unowned]), **commits})
-        records = await self._records_at(pairs, commits) if lag else {}
+        look_up = partial(self._records_at, pairs, commits)
+        records = await self._metadata.by_current_ids(look_up) if lag else {}
         wall_ms = self._metadata.environment.clock.wall_ms()
         return GroupDescription(
             told.summary.group,

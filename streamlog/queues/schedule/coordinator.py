@@ -120,6 +120,17 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
         super().__init__(topic, cluster, host)
         self._make = partial(ScheduleCoordinator, codec, clock, settings, logs)
 
+    async def start(self) -> None:
+        """No task runs before the topic exists."""
+
+        def follow() -> None:
+            self._replicas_changed.set()
+            if self.topic.known and not self._tasks:
+                self._tasks.start(self._follow_replicas(), f"coordinators of {SCHEDULES}")
+
+        self._cluster.on_replicas_changed(follow)
+        follow()
+
     def make(self, group: ReplicatedGroup) -> ScheduleCoordinator:
         return self._make(group)
 

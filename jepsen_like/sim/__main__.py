@@ -6,7 +6,7 @@ import argparse
 import os
 import sys
 
-from jepsen_like.sim.options import draw_options
+from jepsen_like.sim.options import QUEUES_FROM, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing, faults_named, strikes_named
 from jepsen_like.sim.runs.runner import print_shrunk, run_for, run_many, run_twice
 from jepsen_like.sim.runs.shrink import WITHIN_S
@@ -32,6 +32,7 @@ def main() -> int:
     )
     parser.add_argument("--closed", action="store_true", help="only seeds of closed clusters")
     parser.add_argument("--kafka", action="store_true", help="only seeds with Kafka's clients")
+    parser.add_argument("--queues", action="store_true", help="only seeds with a queue")
     one = parser.add_argument_group("one seed, maybe with less of it")
     one.add_argument("--seed", type=int, help="run it twice and print its trace")
     one.add_argument("--shrink", type=int, metavar="SEED", help="shrink a failing seed")
@@ -75,7 +76,9 @@ def main() -> int:
     if narrowing != Narrowing():
         parser.error("a seed is narrowed: give --seed")
     start, processes = arguments.start, arguments.processes
-    only = [name for name in ("closed", "kafka") if getattr(arguments, name)]
+    if arguments.queues and start < QUEUES_FROM:
+        start += QUEUES_FROM
+    only = [name for name in ("closed", "kafka", "queues") if getattr(arguments, name)]
     if arguments.minutes is not None:
         green = run_for(start, arguments.minutes, processes, shrink_s=shrink_s, only=only)
     else:

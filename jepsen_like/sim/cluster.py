@@ -384,7 +384,8 @@ def _applied(node: NodeLike, group_id: GroupId) -> Applied | None:
     if group_id == METADATA_GROUP:
         runtime = member.cluster.runtime
         return None if runtime is None else (runtime.applied, runtime.state)
-    coordinator = member.consumer_groups.coordinator(group_id)
+    of_queues = member.queues.coordinators.coordinator(group_id)
+    coordinator = member.consumer_groups.coordinator(group_id) or of_queues
     return None if coordinator is None else (coordinator.applied, coordinator.state)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Final, TypeVar
 
 from jepsen_like.access.policy import CHANGES
@@ -50,6 +50,9 @@ CLOSED: Final = range(75, 100)
 KAFKA: Final = (*range(31, 40), *range(65, 75), *range(84, 90))
 """Of each hundred seeds, those with Kafka's clients: a quarter, also of the closed ones and of CI's,
 and none that a planted bug of other code is looked for with."""
+
+QUEUES_FROM: Final = 1_000_000
+"""From this seed on clusters have a queue, and little other load."""
 
 OPERATORS: Final = (
     "move partition",
@@ -196,6 +199,8 @@ class SimOptions:
     """With `kafka`: its members speak the classic protocol; every other one of the rest, KIP-848."""
     reader_rack: str = ""
     """Of the consumers of both protocols."""
+    queues: bool = False
+    """A queue is worked; see `queue_clients`."""
     without: tuple[str, ...] = ()
     """Of `faults`, those that are switched off: their strikes do nothing."""
     strikes_max: int | None = None
@@ -255,7 +260,7 @@ def draw_options(seed: int) -> SimOptions:
     faults = _draw_faults(draw, nodes)
     if closed and faults:
         faults += (draw.one("certificate fault", CERTIFICATE_FAULTS),)
-    return SimOptions(
+    options = SimOptions(
         seed=seed,
         nodes=nodes,
         controllers=min(nodes, draw.one("controllers", [3, 5])),
@@ -299,6 +304,10 @@ def draw_options(seed: int) -> SimOptions:
         classic_group=draw.one("classic group", ["group0", "group1"]) if kafka else "",
         reader_rack=draw.one("rack", ["", "rack1", f"rack{nodes}"]) if kafka else "",
     )
+    if seed < QUEUES_FROM:
+        return options
+    few = replace(options, producers=1, consumers=1, groups=0, appenders=0, faults=faults)
+    return replace(few, queues=True, records_per_producer=40, record_pause_ms=load_ms / 40)
 
 
 def _draw_faults(draw: _Draw, nodes: int) -> tuple[str, ...]:

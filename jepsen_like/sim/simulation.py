@@ -8,6 +8,7 @@
 | heal | the metadata decided something, and every partition took a record; within 10 s |
 | own | every partition of every consumer group has an owner, and every member knows what it owns |
 | finish | producers have heard of everything they sent |
+| work off | with a queue: its workers have emptied it |
 | commit | groups have committed everything that was acknowledged; then their members leave |
 | drain | a reader has read every partition to its end |
 | rest | nothing moves between nodes any more |
@@ -39,6 +40,7 @@ from jepsen_like.sim.clients.access_clients import AccessClients
 from jepsen_like.sim.clients.contention import Contention, Judgement
 from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_operator import GroupOperator
+from jepsen_like.sim.clients.queue_clients import QueueClients
 from jepsen_like.sim.clients.recorder import Recorder
 from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
@@ -55,6 +57,7 @@ T = TypeVar("T")
 HEALED_WITHIN_S: Final = 10.0
 """What RELIABILITY promises: with a majority a partition serves again within this time."""
 FINISH_WITHIN_S: Final = 90.0
+WORK_OFF_WITHIN_S: Final = 180.0
 DRAIN_WITHIN_S: Final = 60.0
 SETTLE_WITHIN_S: Final = 20.0
 START_STAGGER_S: Final = 0.3
@@ -157,6 +160,7 @@ class Simulation:
         )
         self.operator = GroupOperator(self.groups)
         self.access = AccessClients(self.cluster, self.workload) if options.closed else None
+        self.queues = QueueClients(self.cluster, self.workload) if options.queues else None
         self.nemesis = Nemesis(
             self.scheduler,
             self.fabric,
@@ -181,6 +185,9 @@ class Simulation:
             self.access.start()
         self._complete("found", self.workload.create_topic(), 2 * ADMIN_PATIENCE_MS / 1000)
         self.topic_id = self.cluster.topic_id(TOPIC)
+        if self.queues is not None:
+            self._complete("found", self.queues.create(), 2 * ADMIN_PATIENCE_MS / 1000)
+            self.queues.start()
         producers = self.workload.start_producers()
         consumers = self.workload.start_consumers()
         self.contention.start()
@@ -204,6 +211,7 @@ class Simulation:
             self._complete("finish", task, FINISH_WITHIN_S)
         for task in self.contention.tasks:
             self._complete("finish", task, FINISH_WITHIN_S)
+        self._work_off()
         self._commit()
         self.workload.working = False
         for task in consumers:
@@ -261,6 +269,15 @@ class Simulation:
         for task in self.operator.busy:
             self._complete("own", task, FINISH_WITHIN_S)
         self.trace.add("simulation", "own done")
+
+    def _work_off(self) -> None:
+        if self.queues is None:
+            return
+        members = self.cluster.members()
+        if len(members) < self.options.nodes:  # The right clocks may be no majority.
+            for node in members:
+                self.cluster.jump_clock(node, 0.0)
+        self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
 
     def _commit(self) -> None:
         """Groups get to the end of what was acknowledged; then everybody leaves."""
@@ -483,6 +500,7 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
         "connections broken": counters.connections_broken,
         "contended": judged.operations,
         NOT_JUDGED: judged.unknown,
+        **(simulation.queues.counts if simulation.queues else {}),
     }
     outcome.traced = simulation.trace.digest()
     outcome.network = repr(counters)

@@ -52,6 +52,9 @@ EXPLAINED: Final = frozenset(
 another state in the end than its log says (`coordinator_replay`)."""
 
 
+QUEUES_NOT_REPLAYED: Final = "log ERROR: queue_coordinator_failed"
+"""Without a traceback it is no defect, if the coordinator has caught up in the end (`replicas`)."""
+
 FULL_DISK: Final = "disk is full"
 """In the reason of what a node could not do for want of room; it tries again."""
 
@@ -90,6 +93,7 @@ class TraceLog(logging.Handler):
             and isinstance(loop, SimLoop)
             and loop.alive
             and record.getMessage() not in EXPLAINED
+            and what != QUEUES_NOT_REPLAYED
             and FULL_DISK not in getattr(record, "reason", "")
         ):
             self.errors.append((who, record.getMessage(), what))

@@ -11,18 +11,19 @@ import pytest
 
 from jepsen_like.planted.apart import look_for_apart
 from jepsen_like.planted.bugs import BUGS, BySeeds, PlantedBug
+from jepsen_like.sim.options import QUEUES_FROM
 from tests.integration.test_simulation import SEEDS
 
 ROOT = Path(__file__).parents[2]
 ONE_OF_EACH = {bug.name: bug for bug in BUGS}
 BY_SEEDS = [bug for bug in BUGS if isinstance(bug.way, BySeeds)]
 IN_CI = [
-    *(bug for bug in BY_SEEDS if not bug.name.startswith("kafka-")),
+    *(bug for bug in BY_SEEDS if not bug.name.startswith(("kafka-", "queue-"))),
     ONE_OF_EACH["kafka-retry-stored-twice"],
     *{type(bug.way): bug for bug in BUGS}.values(),
 ]
 """Any change of the order of events may hide a bug from its seeds; of Kafka's and of the other
-ways, one each."""
+ways, one each; none of queues."""
 
 
 @pytest.mark.long
@@ -61,7 +62,7 @@ def test_enough_bugs_are_caught_by_few_seeds() -> None:
     for bug in BY_SEEDS:
         assert isinstance(bug.way, BySeeds)
         assert bug.way.at_most <= 200, bug.name
-        assert bug.way.seeds[-1] < SEEDS, bug.name
+        assert bug.way.seeds[-1] < SEEDS or 0 <= bug.way.seeds[-1] - QUEUES_FROM < 100, bug.name
 
 
 def test_the_table_names_what_seeds_catch() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from jepsen_like.sim.options import draw_options
+from jepsen_like.sim.options import QUEUES_FROM, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.runs.runner import Summary, digest_elsewhere, failure_of
 from jepsen_like.sim.runs.struck import add_struck, never_struck, struck_shown
@@ -22,6 +22,7 @@ SEEDS = 300
 CHUNK = 10
 IN_CI = (0, 10, 20, 30, 40, 70, 80, 100)
 """First seeds of chunks: with 15 closed clusters, 20 of Kafka, and those that catch planted bugs."""
+QUEUES_IN_CI = (0, 3, 75)
 SHRINK_S = 30.0
 
 
@@ -70,7 +71,23 @@ def test_no_seed_breaks_a_promise(
         assert not never_struck(total), f"some never took effect: {struck_shown(total)}"
 
 
-@pytest.mark.parametrize("seed", [1, 75, 89])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(QUEUES_FROM + n, marks=() if n in QUEUES_IN_CI else pytest.mark.exhaustive)
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_queues(seed: int) -> None:
+    """See `jepsen_like.queues.checks`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    assert outcome.counts["queue messages"]
+
+
+@pytest.mark.parametrize(
+    "seed", [1, 75, 89, pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive)]
+)
 def test_a_seed_replays_bit_for_bit(seed: int) -> None:
     """Trace, history, number of events and final time are the same in this process and in
     another one whose strings hash differently."""

@@ -40,7 +40,17 @@ def settled(cluster: SimCluster) -> str | None:
                     f"group {group_id} ends at {end} on node {node.node_id} and at {other[0]} on"
                     f" node {other[1]}"
                 )
-    return _absent(cluster)
+    return _absent(cluster) or _queues_behind(cluster)
+
+
+def _queues_behind(cluster: SimCluster) -> str | None:
+    for node in cluster.members():
+        member = None if node.life is None else node.life.node.member
+        hosts = (member.queues.coordinators, member.queues.schedules) if member else ()
+        for each in (each for host in hosts for each in host.coordinators()):
+            if each.applied != each.group.commit_end:
+                return f"queues on node {node.node_id} are replayed only up to {each.applied}"
+    return None
 
 
 def _absent(cluster: SimCluster) -> str | None:

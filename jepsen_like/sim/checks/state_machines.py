@@ -15,11 +15,12 @@ from consumer_groups.coordinator.state import CoordinatorState, Group
 from consumer_groups.types import Epoch, MemberId, TopicPartition
 from replication.types import GroupId, Offset
 from streamlog.cluster.metadata.state import MetadataState
+from streamlog.queues.core.state import State as QueuesState
 
 STATES_KEPT: Final = 64
 """Of each machine, those at the newest offsets that were looked at: replicas are that close."""
 
-State: TypeAlias = MetadataState | CoordinatorState
+State: TypeAlias = MetadataState | CoordinatorState | QueuesState
 Applied: TypeAlias = tuple[Offset, State]
 """Everything below the offset is in the state."""
 

@@ -24,7 +24,7 @@ class AccessClients:
         for node in cluster.nodes.values():
             node.access = AccessPorts(admin_credentials=admin.credentials)
         client, scheduler = workload.client("access"), workload.scheduler
-        self._loop = client.loop
+        self._loop, self._options = client.loop, workload.options
         self.load = AccessLoad(
             {node.node_id: node.address for node in cluster.nodes.values()},
             credential,
@@ -35,7 +35,7 @@ class AccessClients:
 
     def prepare(self) -> asyncio.Task[None]:
         """Make the users of all clients."""
-        return self._loop.create_task(self.load.prepare(list(users.entries())))
+        return self._loop.create_task(self.load.prepare(list(users.entries(self._options))))
 
     def start(self) -> None:
         """Begin to change rights, and to try them."""

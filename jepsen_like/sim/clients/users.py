@@ -19,11 +19,12 @@ RIGHTS: Final = {
     "member": ("READ TOPIC ev*", "READ GROUP group*"),
     "operator": ("READ TOPIC events", "ALTER TOPIC events", "ALL GROUP group*", "ALL GROUP aside"),
 }
+WITH_QUEUES: Final = {**RIGHTS, "worker": ("ALL TOPIC jobs*", "ALL GROUP jobs.work")}
 
 
-def entries() -> Iterator[AccessEntry]:
+def entries(options: SimOptions) -> Iterator[AccessEntry]:
     """The users, each with a password, an API key and its ACLs."""
-    for user, rights in RIGHTS.items():
+    for user, rights in (WITH_QUEUES if options.queues else RIGHTS).items():
         yield with_password(user)[0]
         yield with_key(user)[0]
         for operation, kind, name in map(str.split, rights):

@@ -13,6 +13,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from jepsen_like.queues import load as queue
 from jepsen_like.sim.clients.workload import TOPIC
 from jepsen_like.sim.cluster import Life, SimCluster, SimNode
 from jepsen_like.sim.faults.fault import Fired, Heal, Strike
@@ -23,7 +24,7 @@ from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition
 from streamlog.cluster.operations import Operations
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import CONSUMER_OFFSETS
+from streamlog.model.internal_topics import CONSUMER_OFFSETS, QUEUES, SCHEDULES
 
 CONTROLLERS: Final = 3
 COORDINATORS_SHARE: Final = 0.5
@@ -70,6 +71,9 @@ class MembershipFaults:
     def _topic(self, rng: random.Random) -> tuple[str, int]:
         """One that may move, with its partitions: the coordinators' too, where there are groups."""
         options = self._options
+        if options.queues:
+            topic = rng.choice([QUEUES, SCHEDULES, queue.TOPIC, queue.DEAD_LETTERS])
+            return topic, options.group_partitions if topic.startswith("__") else options.partitions
         if options.groups and rng.random() < COORDINATORS_SHARE:
             return CONSUMER_OFFSETS, options.group_partitions
         return TOPIC, options.partitions

@@ -1,0 +1,204 @@
+"""The clients of one queue, made with the client library; they note what `checks` judges."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from jepsen_like.access.load import is_defect
+from jepsen_like.queues.checks import DELIVERIES_MIN, Event, Remains
+from streamlog.client import Client
+from streamlog.client.errors import ClientError, TopicExists
+from streamlog.client.queues.queue import POLL_MS, Received
+from streamlog.client.records import ConsumerRecord
+from streamlog.model.dead_letter import PREFIX
+
+TOPIC: Final = "jobs"
+QUEUE: Final = "jobs.work"
+DEAD_LETTERS: Final = "jobs.dead"
+RETRY_S: Final = 0.2
+ROUNDING_S: Final = 0.002
+CHANGES: Final[dict[str, tuple[str | int, ...]]] = {
+    "lease.ms": (1_000, 2_000, 4_000),
+    "max.deliveries": (DELIVERIES_MIN, 5, -1),
+    "priority.levels": (1, 2, 3),
+    "backoff": ("fixed", "exponential"),
+}
+BRAKES: Final[dict[str, tuple[str | int, ...]]] = {
+    "max.open": (3, 50, 10_000, 10_000),
+    "deliveries.per.second": (20, -1),
+    "paused": ("true", *["false"] * 5),
+    "breaker.percent": (20, -1),
+}
+BACKOFF_MS: Final = 200
+
+
+@dataclass(slots=True)
+class QueueLoad:
+    """Of one process. What no fault explains is raised."""
+
+    client: Client
+    note: Callable[[Event], object]
+    rng: random.Random
+    trouble: float
+    """The share of deliveries that are not simply acknowledged."""
+    drift: float = 0.0
+    """The nodes' clocks run up to so much faster."""
+
+    async def create(self, partitions: int, replicas: int, order: str) -> None:
+        """Topics and queue."""
+        admin, config = self.client.admin(), {"deduplication.window.ms": "1d"}
+        for name in (TOPIC, DEAD_LETTERS):
+            with suppress(TopicExists):
+                await admin.create_topic(name, partitions=partitions, replication_factor=replicas, config=config)
+        times = {"lease.ms": 2_000, "backoff.ms": BACKOFF_MS, "breaker.pause.ms": 500}
+        settings = {"order": order, "dead.letter.topic": DEAD_LETTERS}
+        await admin.create_queue(QUEUE, topic=TOPIC, settings={**settings, **times})
+
+    async def send(self, count: int, keys: int, burst: int, pause_s: float) -> None:
+        """A key has one priority."""
+        producer = self.client.producer()
+
+        def sent(name: str, _: object, error: ClientError | None) -> None:
+            if error is None:
+                self.note(Event("sent", name, _now()))
+
+        for number in range(count):
+            name, key = f"m{number}", self.rng.randrange(keys)
+            producer.send_nowait(
+                TOPIC,
+                name.encode(),
+                key=b"%d" % key,
+                headers={"priority": b"%d" % (key % 3)},
+                on_delivery=partial(sent, name),
+            )
+            if not number % burst:
+                await asyncio.sleep(2 * pause_s * self.rng.random())
+        await producer.flush()
+
+    async def repeat(self, count: int, pause_s: float) -> None:
+        """Records with ids, half of which were sent before."""
+        producer = self.client.producer()
+
+        async def send(name: str) -> None:
+            with _faults():
+                await producer.send(TOPIC, name.encode(), key=name.encode(), record_id=name)
+                self.note(Event("sent", name, _now()))
+
+        for number in range(count):
+            await asyncio.gather(*(send(f"r{n}") for n in (number, self.rng.randrange(count))))
+            await asyncio.sleep(2 * pause_s * self.rng.random())
+
+    async def schedule(self, count: int, pause_s: float, *, clocks_jump: bool) -> None:
+        """Some are cancelled about when they are due."""
+
+        async def schedule(name: str) -> None:
+            await asyncio.sleep(count * pause_s * self.rng.random())
+            delay_s = self.rng.choice([0, 0.3, 3])
+            # Wall clocks drift apart from the start of a simulation.
+            due_s = (_now() + delay_s) * (1 - 2 * self.drift) - ROUNDING_S
+            with _faults():
+                id_ = await self.client.schedule(TOPIC, name.encode(), delay=delay_s)
+                if self.rng.random() < 0.3:
+                    await asyncio.sleep(delay_s * self.rng.uniform(0.9, 1))
+                    if await self.client.cancel_scheduled(TOPIC, id_):
+                        self.note(Event("cancelled", name, _now()))
+                        return
+                self.note(Event("sent", name, _now(), until_s=0 if clocks_jump else due_s))
+
+        await asyncio.gather(*(schedule(f"s{number}") for number in range(count)))
+        while waiting := (await self.client.list_scheduled(TOPIC)).messages:
+            for each in waiting if clocks_jump else ():  # It may have been an hour ahead.
+                await self.client.reschedule(TOPIC, each.id, delay=0)
+            await asyncio.sleep(RETRY_S)
+
+    async def work(self, batch: int) -> None:
+        """For ever, with a handler or in batches."""
+        queue = self.client.queue(QUEUE, prefetch=self.rng.choice([1, 2 * batch]))
+        has_handler = self.rng.random() < 0.5
+        while True:
+            with _faults():
+                if has_handler:
+                    await queue.run(self._handle, concurrency=batch)
+                messages = await queue.receive(batch, timeout_ms=self.rng.choice([0, 300, None]))
+                await asyncio.gather(*map(self._handle, messages))
+
+    async def alter(self, choices: dict[str, tuple[str | int, ...]]) -> None:
+        """Three settings."""
+        chosen = {key: self.rng.choice(choices[key]) for key in self.rng.sample(list(choices), 3)}
+        with _faults():
+            await self.client.admin().alter_queue(QUEUE, settings=chosen)
+
+    async def drain(self) -> Remains:
+        """When nothing is sent any more: wait until the workers have emptied the queue."""
+        admin = self.client.admin()
+        while True:
+            told = await admin.describe_queue(QUEUE)
+            if BRAKES.keys() & told.settings.keys():
+                await admin.alter_queue(QUEUE, reset=list(BRAKES))
+            if not (told.ready or told.leased or told.delayed or told.dead or told.unread):
+                break
+            await asyncio.sleep(RETRY_S)
+        is_ordered = "order" in told.settings
+        return Remains(
+            [(_name(r), r.key if is_ordered else None) for r in await self._read(TOPIC)],
+            [
+                (_name(r), int(dict(r.headers)[PREFIX + "attempts"] or 0))
+                for r in await self._read(DEAD_LETTERS)
+            ],
+            told.totals.acknowledged,
+        )
+
+    async def _read(self, topic: str) -> list[ConsumerRecord]:
+        return [record async for record in self.client.read(topic)]
+
+    async def _handle(self, message: Received) -> None:
+        rng, lease_s = self.rng, message.lease_ms / 1_000
+        receipt = f"{rng.getrandbits(64):x}"  # A node with a defect may give one twice.
+
+        def note(what: str, from_s: float = 0.0, for_s: float = 0.0) -> None:
+            until_s = from_s + for_s / (1 + self.drift) - ROUNDING_S
+            self.note(Event(what, _name(message), _now(), receipt, until_s))
+
+        # The node has measured the wait for the message, too.
+        note("got", message.leased_at_s - self.drift * 2 * POLL_MS / 1_000, lease_s)
+        how = "ack"
+        with _faults():
+            if rng.random() < self.trouble:
+                how = rng.choice(["ack", "release", "forget", *["nack", "reject"] * 5])
+                await asyncio.sleep(lease_s * rng.choice([*[0, 0.02] * 8, 0.5, 1.1]))
+                began_s = _now()
+                if rng.random() < 0.3 and await message.extend():
+                    note("extended", began_s, lease_s)
+            if how == "nack":
+                delay_s = rng.choice([None, 0.0, 0.5, 2.0])
+                note(how, _now(), BACKOFF_MS / 1_000 if delay_s is None else delay_s)
+                if await message.nack(delay=delay_s):
+                    note("settled")
+            elif how != "forget":
+                note(how)
+                if await getattr(message, how)():
+                    note("settled")
+        message.is_settled = True  # `run` shall say nothing that is not noted.
+
+
+@contextmanager
+def _faults() -> Iterator[None]:
+    try:
+        yield
+    except ClientError as error:
+        if is_defect(error) or not (error.retriable or error.indefinite):
+            raise
+
+
+def _name(record: ConsumerRecord | Received) -> str:
+    return (record.value or b"").decode()
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

@@ -1,0 +1,144 @@
+"""The load of `jepsen_like.queues` as processes of a simulation. Workers die and freeze."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from jepsen_like.queues.checks import Event, violations
+from jepsen_like.queues.load import BRAKES, CHANGES, QueueLoad
+from jepsen_like.sim.clients.workload import Client as Process
+from jepsen_like.sim.clients.workload import Workload
+from jepsen_like.sim.cluster import SimCluster
+from replication.errors import ReplicationError
+from replication.group import ReplicatedGroup
+from streamlog.client import Client
+
+MESSAGES_PER_RECORD: Final = 4
+"""So that a seed with fewer operations has fewer messages."""
+BURST: Final = 4
+TROUBLE: Final = 0.6
+LIFE_S_MAX: Final = 8.0
+
+
+class QueueClients:
+    """With a history of their own."""
+
+    def __init__(self, cluster: SimCluster, workload: Workload) -> None:
+        self._cluster, self._workload, self._options = cluster, workload, workload.options
+        self._scheduler, self._fabric = workload.scheduler, workload.fabric
+        self._rng = self._scheduler.random("queues")
+        self._events: list[Event] = []
+        self._workers: dict[str, Process] = {}
+        self._loads: list[QueueLoad] = []
+        self._tasks: list[asyncio.Task[None]] = []
+        self._operator, self._load = self._process("queue operator")
+        self._is_calm = False
+        self.counts: Counter[str] = Counter()
+
+    def create(self) -> asyncio.Task[None]:
+        """Topics and queue."""
+        options, order = self._options, self._rng.choice(["none", "key"])
+        creating = self._load.create(options.partitions, options.replication_factor, order)
+        return self._operator.loop.create_task(creating)
+
+    def start(self) -> None:
+        """Begin to send, to work, and to change settings."""
+        count = MESSAGES_PER_RECORD * self._options.records_per_producer
+        pause_s = BURST * self._options.record_pause_ms / MESSAGES_PER_RECORD / 1_000
+        sending = self._load.send(count, self._rng.choice([10, 100]), BURST, pause_s)
+        few = count // BURST // 2, 2 * pause_s
+        clocks_jump = any("clock" in fault for fault in self._options.faults)
+        scheduling = self._load.schedule(*few, clocks_jump=clocks_jump)
+        work = sending, scheduling, self._load.repeat(*few), self._alter()
+        self._tasks += map(self._operator.loop.create_task, work)
+        for _ in range(self._rng.randint(3, 5)):
+            self._start_worker()
+
+    def finish(self) -> asyncio.Task[None]:
+        """Have the queue emptied, and add what is wrong to the workload's defects."""
+        return self._operator.loop.create_task(self._finish())
+
+    async def _finish(self) -> None:
+        self._is_calm = True
+        for load in self._loads:
+            load.trouble = 0
+        await asyncio.gather(*self._tasks)
+        remains = await self._load.drain()
+        self._workload.defects += violations(self._events, remains)
+        self.counts["queue messages"] = len(remains.records)
+        self.counts["dead letters"] = len(remains.dead_letters)
+        for worker in self._workers.values():
+            self._scheduler.call_later(0, partial(self._kill, worker))
+
+    async def _alter(self) -> None:
+        while not self._is_calm:
+            await self._load.alter(CHANGES | BRAKES)
+            await asyncio.sleep(self._rng.random())
+
+    def _process(self, name: str) -> tuple[Process, QueueLoad]:
+        def note(event: Event) -> None:
+            self._events.append(event)
+            self._workload.trace.add(name, f"{event.what} {event.message}")
+            if event.what == "reject" and self._options.faults and self._rng.random() < 0.15:
+                commit_s = (self._options.sync_ms + self._options.delay_ms) / 1_000
+                self._scheduler.call_later(4 * commit_s * self._rng.random(), self._depose)
+
+        process = self._workload.client(name, "worker")
+        client = Client(self._workload.addresses, environment=process.environment)
+        rng = self._scheduler.random(f"{name} load")
+        return process, QueueLoad(client, note, rng, TROUBLE, self._options.drift)
+
+    def _depose(self) -> None:
+        """Other faults seldom meet a dead letter on its way."""
+        for node in self._cluster.running():
+            if node.is_serving and node.life and (member := node.life.node.member):
+                for each in member.queues.coordinators.coordinators():
+                    if each.leads:
+                        node.life.loop.create_task(self._hand_over(each.group))
+
+    async def _hand_over(self, group: ReplicatedGroup) -> None:
+        if others := [each for each in group.membership.voters if each.node_id != group.leader]:
+            with suppress(ReplicationError):
+                await group.transfer_leadership(self._rng.choice(others).node_id)
+
+    def _start_worker(self) -> None:
+        self.counts["workers"] += 1
+        worker, load = self._process(f"worker{self.counts['workers']}")
+        self._workers[worker.name] = worker
+        self._loads.append(load)
+        task = worker.loop.create_task(load.work(self._rng.choice([2, 8])))
+        task.add_done_callback(
+            lambda _: self._workload.defects.append(f"{worker.name}: {task.exception()!r}")
+        )
+        self._strike_later(worker)
+
+    def _strike_later(self, worker: Process) -> None:
+        self._scheduler.call_later(LIFE_S_MAX * self._rng.random(), partial(self._strike, worker))
+
+    def _strike(self, worker: Process) -> None:
+        if self._is_calm:
+            return
+        if self._rng.random() < 0.6:
+            self._kill(worker)
+            self._start_worker()
+            return
+        self._workload.trace.add(worker.name, "freezes")
+        self._scheduler.pause(worker.loop)
+        self._fabric.pause(worker.name)
+        self._scheduler.call_later(3 * self._rng.random(), partial(self._thaw, worker))
+
+    def _thaw(self, worker: Process) -> None:
+        if worker.name in self._workers:
+            self._fabric.resume(worker.name)
+            self._scheduler.resume(worker.loop)
+            self._strike_later(worker)
+
+    def _kill(self, worker: Process) -> None:
+        self._workload.trace.add(worker.name, "dies")
+        self._scheduler.drop(worker.loop)
+        self._scheduler.bury([self._workers.pop(worker.name)])
+        self._fabric.process_gone(worker.network, power_cut=self._rng.random() < 0.5)

@@ -144,9 +144,13 @@ class Dispatcher:
 
     def tick(self, now: Now) -> None:
         """End the leases, delays and lives whose time is up."""
+        ended: set[int] = set()
         for id_ in self.open.timed_out(now.monotonic_ms):
             delivery = self.open.delivery(id_)
             if delivery.phase == LEASED:
+                if delivery.lease not in ended:  # One dead worker must not trip the breaker.
+                    ended.add(delivery.lease)
+                    self.throttle.ended(id_, now.monotonic_ms, failed=True)
                 self._failed(id_, 0, f"its lease of {delivery.duration_ms} ms ended", now)
                 continue
             if delivery.phase == DELAYED:
@@ -190,6 +194,8 @@ class Dispatcher:
             return pb.SETTLE_RESULT_OK
         if delivery.phase != LEASED:
             return pb.SETTLE_RESULT_LEASE_ENDED
+        if disposition in (pb.DISPOSITION_NACK, pb.DISPOSITION_REJECT):
+            self.throttle.ended(id_, now.monotonic_ms, failed=True)
         is_timed = how.HasField("duration_ms")
         if disposition == pb.DISPOSITION_EXTEND:
             self._wait(id_, LEASED, how.duration_ms if is_timed else delivery.duration_ms, now)
@@ -205,7 +211,6 @@ class Dispatcher:
 
     def _failed(self, id_: int, delay_ms: int | None, error: str, now: Now) -> None:
         """Without a delay it is not tried again."""
-        self.throttle.ended(id_, now.monotonic_ms, failed=True)
         was_last = 0 < self.config.max_deliveries <= self.open.delivery(id_).attempts
         if delay_ms is None or (was_last and self.config.dead_letter_topic):
             self._put(id_, DEAD, error)

@@ -135,3 +135,15 @@ def test_a_problem_ends_with_the_dead_letters_that_had_it(world):
     world.ask("PurgeQueue")
     world.run(1)
     assert not world.status().problems
+
+
+def test_one_worker_that_dies_trips_no_breaker(world):
+    world.create(lease_ms="1s")
+    world.send(*[b"a"] * 100)
+    world.receive()
+    world.run(2)
+    assert not world.status().paused
+    for _ in range(90):
+        world.receive(1)
+    world.run(2)
+    assert world.status().paused

@@ -55,7 +55,9 @@ class QueueLoad:
         admin, config = self.client.admin(), {"deduplication.window.ms": "1d"}
         for name in (TOPIC, DEAD_LETTERS):
             with suppress(TopicExists):
-                await admin.create_topic(name, partitions=partitions, replication_factor=replicas, config=config)
+                await admin.create_topic(
+                    name, partitions=partitions, replication_factor=replicas, config=config
+                )
         times = {"lease.ms": 2_000, "backoff.ms": BACKOFF_MS, "breaker.pause.ms": 500}
         settings = {"order": order, "dead.letter.topic": DEAD_LETTERS}
         await admin.create_queue(QUEUE, topic=TOPIC, settings={**settings, **times})

@@ -16,8 +16,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from replication.cluster_clock import ClusterClock
 from replication.errors import LogCorrupt, ReplicationError
-from replication.ports import Clock, Worker
+from replication.ports import Worker
 from replication.transport.tasks import TaskOwner
 from replication.types import Offset, Term
 from streamlog.broker.error_mapping import to_streamlog_error
@@ -62,7 +63,9 @@ class IdIndex:
 class RecordIds:
     """The indexes of one node."""
 
-    def __init__(self, view: ClusterView, clock: Clock, worker: Worker, tasks: TaskOwner) -> None:
+    def __init__(
+        self, view: ClusterView, clock: ClusterClock, worker: Worker, tasks: TaskOwner
+    ) -> None:
         self._view, self._clock, self._worker, self._tasks = view, clock, worker, tasks
         self._indexes: dict[Partition, IdIndex] = {}
         self._reads = asyncio.Semaphore(READS_AT_ONCE)
@@ -70,6 +73,9 @@ class RecordIds:
 
     def index(self, partition: Partition, since_ms: int) -> IdIndex:
         """Of a partition that is led here. Raises OVERLOADED while it is read, CORRUPT_LOG."""
+        if not self._clock.was_confirmed:
+            message = "record ids wait until most nodes agree on the time"
+            raise StreamlogError(Reason.OVERLOADED, message, retry_after_ms=100)
         index, term = self._indexes.get(partition), partition.group.term
         if index is None or index.term != term or index.since_ms > since_ms:
             message = f"the leader of partition {partition.number} is reading its record ids"

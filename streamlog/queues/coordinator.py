@@ -10,10 +10,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
-from replication.ports import Clock, Random
+from replication.ports import Random
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.transport.tasks import TaskOwner
 from streamlog.broker.error_mapping import to_streamlog_error
@@ -93,13 +94,13 @@ class Leading:
 
     async def _run(self, name: str, queue_id: int) -> None:
         while (stored := self._state().get(name)) and stored.head.queue_id == queue_id:
-            self.running[queue_id] = self._make(stored)
             try:
+                self.running[queue_id] = self._make(stored)
                 await self.running[queue_id].run()
             except Exception as error:
                 self.failures[queue_id] = to_streamlog_error(error).message
             finally:
-                del self.running[queue_id]
+                self.running.pop(queue_id, None)
             await asyncio.sleep(RESTART_S)
             self.failures.pop(queue_id, None)
         del self._known[queue_id]
@@ -113,16 +114,18 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         group: ReplicatedGroup,
         *,
         codec: EntryCodec,
-        clock: Clock,
+        clock: ClusterClock,
         settings: LiveSettings,
         logs: Logs,
         random: Random,
     ) -> None:
         super().__init__(group, QueueMachine(), codec, clock, settings)
-        self._logs, self._random = logs, random
+        self._logs, self._random, self._time = logs, random, clock
 
     def begin(self) -> Leading:
         def make(stored: QueueState) -> Queue:
+            if not self._time.was_confirmed:
+                raise unavailable("most nodes must first agree on the time")
             head, first_id = deepcopy(stored.head), recovery_epoch_of(self.term) * IDS_PER_RECOVERY
             head.next_message_id = max(head.next_message_id, first_id)
             stored = replace(stored, head=head)
@@ -182,7 +185,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
         cluster: Cluster,
         host: GroupHost,
         codec: EntryCodec,
-        clock: Clock,
+        clock: ClusterClock,
         logs: Logs,
         random: Random,
     ) -> None:

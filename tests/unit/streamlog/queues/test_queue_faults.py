@@ -2,6 +2,7 @@
 
 import pytest
 
+from jepsen_like.sim.ports.clock import EPOCH_MS
 from jepsen_like.sim.ports.network import SimNetwork
 from tests.fakes.queue_world import values
 
@@ -147,3 +148,27 @@ def test_one_worker_that_dies_trips_no_breaker(world):
         world.receive(1)
     world.run(2)
     assert world.status().paused
+
+
+def test_a_disputed_time_expires_neither_messages_nor_record_ids(make_world):
+    world = make_world(nodes=3)
+    world.call(
+        "CreateTopic",
+        world.admin,
+        name="ids",
+        partition_count=1,
+        config={"deduplication.window.ms": "1h"},
+    )
+    world.create(bindings=[{"topic": "ids"}])
+    record = {"value": b"a", "record_id": b"1", "expires_at_ms": EPOCH_MS + 3_600_000}
+    world.send(record, topic="ids")
+    for node in world.cluster.running():
+        world.cluster.kill(node, power_cut=False)
+    world.cluster.jump_clock(world.node(2), 86_400_000)
+    start(world, 1, 2)
+    repeat = world.calling("Publish", world.admin, topic="ids", records=[record | {"value": b"b"}])
+    repeating = world.loop.create_task(repeat)
+    world.run(1)
+    start(world, 3)
+    assert values(world.receive()) == [b"a"]
+    assert not repeating.result().results[0].error.reason

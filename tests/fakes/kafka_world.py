@@ -1,15 +1,13 @@
 """Nodes in virtual time with a listener named "kafka", and connections to it."""
 
 import asyncio
-import sys
 from contextlib import suppress
 from dataclasses import replace
 
+from jepsen_like.kafka_wire import response_of
 from replication.ports import CallFailed
-from streamlog.kafka.codec import decode
 from streamlog.kafka.connection import SERVICE
 from streamlog.kafka.frames import request_frame
-from streamlog.kafka.messages.api_versions import ApiVersionsResponse
 from streamlog.kafka.messages.fetch import FetchRequest
 from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
 from streamlog.kafka.messages.sasl_handshake import SaslHandshakeRequest
@@ -19,14 +17,6 @@ from tests.fakes.closed_world import ClosedWorld
 from tests.fakes.node_world import NodeWorld
 
 PORT = 19_092
-
-
-def response_of(request, version, frame):
-    name = type(request).__name__.replace("Request", "Response")
-    kind = getattr(sys.modules[request.__module__], name)
-    version = version if version in kind.VERSIONS else 0
-    has_tags = version in kind.FLEXIBLE and kind is not ApiVersionsResponse
-    return decode(kind, version, frame, 4 + has_tags)
 
 
 class KafkaConnection:

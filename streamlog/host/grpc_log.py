@@ -51,7 +51,7 @@ class FirstCalls:
     """Finds connections without a call. Peers are named as gRPC does. Three threads use it."""
 
     def __init__(self) -> None:
-        self._accepted: deque[dict[str, int]] = deque([{}], maxlen=2)
+        self._accepted: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
         # One period more on each side: a call can be here before the line about its connection.
         self._called: deque[set[str]] = deque(maxlen=4)
 
@@ -65,11 +65,18 @@ class FirstCalls:
             self._called[-1].add(peer)
 
     def next_period(self) -> list[tuple[str, int]]:
-        """Peer and port of those who had a whole period, and did not call."""
-        due = self._accepted[0].copy() if len(self._accepted) > 1 else {}
-        self._accepted.append({})
+        """Host and port of those who had a whole period, and did not call. Commands probe the port
+        first, so a connection does not count when its host's next one calls."""
         self._called.append(set())
-        return [each for each in due.items() if all(each[0] not in c for c in self._called)]
+        due, newer = (each.copy() for each in self._accepted)
+        self._accepted.append({})
+        silent, next_calls = [], dict[str, bool]()
+        for peer, port in reversed((due | newer).items()):
+            host, calls = peer_of(peer)[0], any(peer in each for each in self._called)
+            if peer in due and not (calls or next_calls.get(host)):
+                silent.append((host, port))
+            next_calls[host] = calls
+        return silent
 
 
 FIRST_CALLS: Final = FirstCalls()
@@ -122,9 +129,9 @@ def _read(source: int) -> None:
 def _watch(stopped: threading.Event) -> None:
     limit = LogLimit(time.monotonic)
     while not stopped.is_set():
-        for peer, port in FIRST_CALLS.next_period():
-            if limit.allows(host := peer_of(peer)[0], str(port)):
-                hint = "it may speak TLS to a clear-text listener, or Kafka's protocol to gRPC"
+        for host, port in FIRST_CALLS.next_period():
+            if limit.allows(host, str(port)):
+                hint = "TLS at a clear-text listener, a Kafka client, or a probe of the port"
                 _LOG.info(
                     "connection_without_call", extra={"peer": host, "port": port, "hint": hint}
                 )

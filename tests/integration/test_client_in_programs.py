@@ -359,3 +359,21 @@ def test_sys_exit_in_a_callback_ends_the_program(bootstrap, topic, where) -> Non
     done = program(bootstrap, topic, code)
     assert done.returncode == 7, done.stderr
     assert b"the loop goes on" in stored(bootstrap, topic)
+
+
+def test_a_cancelled_call_does_not_keep_grpc_at_work(bootstrap, topic) -> None:
+    """By its traceback; gRPC's thread would then meet an interpreter that is gone."""
+    code = """
+        import gc, os, threading, grpc
+        from streamlog.client.sync import Client
+        T = os.environ["T"]
+        with Client(os.environ["A"]) as client:
+            client.admin().create_queue(T, topic=T)
+            queue = client.queue(T)
+            threading.Timer(1, queue.stop).start()
+            queue.run(print)
+        gc.collect()
+        print(sum(issubclass(type(each), grpc.aio.Call) for each in gc.get_objects()))
+    """
+    done = program(bootstrap, topic, code)
+    assert (done.stdout, done.stderr) == ("0\n", "")

@@ -114,12 +114,13 @@ async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
         return _failure(error)
     except grpc.aio.UsageError as error:
         return TransportError(_CANCELLED, str(error))
-    except asyncio.CancelledError:
+    except asyncio.CancelledError as cancelled:
         # GRPC says so for a call that was ended from here, too; in asyncio the exception belongs to
         # a task that is cancelled, and would end the loop around the call.
         task = asyncio.current_task()
         if task is None or task.cancelling():
-            raise
+            del answer
+            raise cancelled.with_traceback(None) from None
         return TransportError(_CANCELLED, "the call was given up here")
 
 

@@ -17,6 +17,7 @@ from typing import Final
 from jepsen_like.access.policy import TOPIC, Credential
 from jepsen_like.checkers.history import Operation
 from jepsen_like.checkers.recording import Recording
+from jepsen_like.task_group import OrderedTaskGroup
 from replication.errors import invariant
 from streamlog.client.errors import ClientError, from_transport, from_wire
 from streamlog.client.transport import Channel, ClientStream, TransportError
@@ -74,7 +75,7 @@ class Visit:
         if not await self._ask("LOGIN") and self.credential.security.password:
             return  # without a session the library makes no call
         direct = self.node == self.partition.leader and self.rng.random() < 0.8
-        async with asyncio.TaskGroup() as tasks:
+        async with OrderedTaskGroup() as tasks:
             tasks.create_task(self._write(direct=direct))
             tasks.create_task(self._fetch() if direct else self._subscribe())
             while True:

@@ -30,6 +30,7 @@ from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.trace import Trace
+from jepsen_like.task_group import OrderedTaskGroup
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.operate.admin import Admin
@@ -266,7 +267,7 @@ class Workload:
         async with (
             Producer(self._bootstrap(), linger_ms=0, environment=client.environment) as producer,
             Admin(self._bootstrap(), environment=client.environment) as admin,
-            asyncio.TaskGroup() as probes,
+            OrderedTaskGroup() as probes,
         ):
             probes.create_task(self._probe_metadata(client, admin))
             for number in range(self.options.partitions):

@@ -12,6 +12,7 @@ from jepsen_like.kafka_wire import values_of
 from jepsen_like.sim.clients.group_member import TOPIC
 from jepsen_like.sim.clients.recorder import Recorder, name_of
 from jepsen_like.sim.kafka.client import BACKOFF_S, MOVED, NO_NODE, Fatal, KafkaClient, expect
+from jepsen_like.task_group import OrderedTaskGroup
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from streamlog.kafka.messages.list_offsets import (
@@ -56,7 +57,7 @@ class KafkaConsumer:
     async def run(self, working: Callable[[], bool]) -> None:
         """Afterwards it reads on to the last acknowledged record. Raises Fatal."""
         client, rng, ends = self._client, self._client.rng, self._recorder.ends
-        async with asyncio.TaskGroup() as tasks:
+        async with OrderedTaskGroup() as tasks:
             work = [client.watch_metadata(), *map(self._read_at, client.addresses)]
             running = [tasks.create_task(each) for each in work]
             while working():

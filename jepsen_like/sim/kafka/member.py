@@ -16,6 +16,7 @@ from typing import Any, Final
 from jepsen_like.sim.clients.group_member import TOPIC, Temper
 from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.kafka.client import BACKOFF_S, NO_NODE, KafkaClient, expect
+from jepsen_like.task_group import OrderedTaskGroup
 from streamlog.kafka.codec import Message
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
@@ -84,7 +85,7 @@ class KafkaMember(ABC):
     async def run(self) -> None:
         """Raises Fatal."""
         client, rng = self._client, self._client.rng
-        async with asyncio.TaskGroup() as tasks:
+        async with OrderedTaskGroup() as tasks:
             watching = tasks.create_task(client.watch_metadata())
             while not self.going:
                 if client.leaders and self._tap.clock.monotonic_ms() >= self.hung_until_ms:

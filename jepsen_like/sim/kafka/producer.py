@@ -24,6 +24,7 @@ from jepsen_like.sim.clients.group_member import TOPIC
 from jepsen_like.sim.clients.recorder import Recorder
 from jepsen_like.sim.kafka.client import BACKOFF_S, MOVED, NO_NODE, Fatal, KafkaClient, expect
 from jepsen_like.sim.ports.clock import SimClock
+from jepsen_like.task_group import OrderedTaskGroup
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.init_producer_id import InitProducerIdRequest
 from streamlog.kafka.messages.produce import (
@@ -105,7 +106,7 @@ class KafkaProducer:
             if expect(given.error_code, "InitProducerId", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS]):
                 self._id = given.producer_id
             await asyncio.sleep(BACKOFF_S)
-        async with asyncio.TaskGroup() as tasks:
+        async with OrderedTaskGroup() as tasks:
             watching = tasks.create_task(self._client.watch_metadata(self._changed.set))
             while not self._closing or any(queue.batches for queue in self._queues):
                 await self._changed.wait()

@@ -24,6 +24,7 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
+from streamlog.model.internal_topics import SCHEDULES
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
 
@@ -112,6 +113,8 @@ class Policy:
     ) -> AccessDecision:
         """About a resource; with `prefixed` about every one whose name may ever begin so."""
         allowing = None
+        # It holds records of all topics, so "*" would get round a denial of one.
+        by_name_only = (operation, name) == (Operation.READ, SCHEDULES)
         for principal in principals:
             acls = self._acls.get((principal, resource_type))
             for acl in acls.about(name, prefixed) if acls else ():
@@ -119,6 +122,6 @@ class Policy:
                 implied = operation is Operation.DESCRIBE and acl.operation in _IMPLY_DESCRIBE
                 if acl.deny and named:
                     return AccessDecision(principals[0], operation, False, acl)
-                if not acl.deny and (named or implied):
+                if not acl.deny and (named or implied) and (acl.name == name or not by_name_only):
                     allowing = allowing or acl
         return AccessDecision(principals[0], operation, allowing is not None, allowing)

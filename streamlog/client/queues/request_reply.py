@@ -71,6 +71,9 @@ class Requests:
         self, topic: str, value: bytes, key: bytes | None, count: int, timeout: Duration
     ) -> list[ConsumerRecord]:
         """The replies that came in time. Raises ClientError; TimeoutError if it could not be sent."""
+        for name, part in (("value", value), ("key", key)):
+            if part is not None and not isinstance(part, BYTES_LIKE):
+                raise TypeError(f"the {name} is of type {type(part).__name__}; give bytes")
         waiting = _Waiting(whole_number("replies", count, 1, REPLIES_MAX))
         if not (timeout_ms := duration_ms("timeout", timeout)):
             raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")

@@ -2,7 +2,7 @@
 import { Metadata, type CallOptions, type ClientUnaryCall, type ServiceError } from "@grpc/grpc-js";
 
 import { CALL_TIMEOUT_MS, detailsOf, patiently, Refusal } from "./errors.js";
-import { AdminServiceClient } from "./generated/streamlog/v1/admin_service.js";
+import { AdminServiceClient, CreateTopicRequest } from "./generated/streamlog/v1/admin_service.js";
 import { Error as Told } from "./generated/streamlog/v1/error.js";
 import { GroupServiceClient } from "./generated/streamlog/v1/group_service.js";
 import {
@@ -180,7 +180,7 @@ export class Cluster {
 
   /** Does nothing if it is there. */
   async createTopic(name: string, partitionCount: number): Promise<void> {
-    const request = { name, partitionCount, replicationFactor: 3, config: {}, validateOnly: false };
+    const request = CreateTopicRequest.create({ name, partitionCount, replicationFactor: 3 });
     await this.any(async ({ admin }) => {
       try {
         await ask(admin.createTopic.bind(admin), request);

@@ -99,7 +99,7 @@ test-exhaustive: install  ## What CI has no time for: 220 more seeds, the other 
 # How help is laid out depends on typer's version; old packages warn of what has changed since.
 test-lowest: install  ## Tests with the oldest versions of other packages that pyproject.toml allows.
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(VENV)/lowest
-	$(BIN)/uv pip install --quiet --python $(VENV)/lowest --resolution lowest-direct --editable '.[server]' \
+	$(BIN)/uv pip install --quiet --python $(VENV)/lowest --resolution lowest-direct --editable '.[server,postgres]' \
 	  $$($(BIN)/pip freeze | grep -E '^(pytest|hypothesis)')
 	$(VENV)/lowest/bin/python -m pytest -W ignore::DeprecationWarning -n $(JOBS) -rR --reruns $(RERUNS) \
 	  tests/unit/streamlog/cli tests/unit/streamlog/client/connections tests/unit/streamlog/host \

@@ -101,7 +101,7 @@ def _mutate_field(rng: Random, message: Message, field: Any) -> None:
     value = getattr(message, field.name)
     if rng.random() < 0.1:
         message.ClearField(field.name)
-    elif isinstance(value, int | str | bytes):
+    elif isinstance(value, int | float | str | bytes):
         setattr(message, field.name, _scalar(rng, field, value))
     elif isinstance(value, Message):
         mutate_fields(rng, value)
@@ -121,6 +121,8 @@ def _scalar(rng: Random, field: Any, value: Any) -> object:
     match field.type:
         case FieldDescriptor.TYPE_BOOL:
             return not value
+        case FieldDescriptor.TYPE_DOUBLE:
+            return float(rng.choice(("nan", "inf", "-inf", "0", "1e308")))
         case FieldDescriptor.TYPE_STRING:
             return mutate_text(rng, value or "")
         case FieldDescriptor.TYPE_BYTES:

@@ -50,7 +50,8 @@ class PollingMember(KafkaMember):
 
     async def _leave(self) -> None:
         answer = await self._heartbeat(-2 if self._instance_id else -1)
-        self._code(answer, ErrorCode.UNKNOWN_MEMBER_ID)
+        # If its join was lost, the instance id is still that of its predecessor.
+        self._code(answer, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_INSTANCE_ID)
 
     async def _heartbeat(self, epoch: int, **fields: Any) -> Any:
         who = self._temper.group, self.member_id, epoch, self._instance_id

@@ -168,11 +168,16 @@ class PeerAcceptor(Acceptor):
         if tls is None and self._trust.required:
             self.refused(host, "it speaks clear text, and peer.tls is required")
             return
-        await self._loop.connect_accepted_socket(
-            partial(self._protocol, tls),
-            socket.socket(fileno=accepted.detach()),
-            ssl=None if tls is None else tls.server,
-        )
+        protocol = self._protocol(tls)
+        try:
+            await self._loop.connect_accepted_socket(
+                lambda: protocol,
+                socket.socket(fileno=accepted.detach()),
+                ssl=None if tls is None else tls.server,
+            )
+        except asyncio.CancelledError:
+            protocol.connection_lost(None)  # uvloop closes the transport without telling it.
+            raise
 
 
 async def _bound(host: str, port: int) -> list[socket.socket]:

@@ -510,7 +510,7 @@ def test_records_of_the_cluster_are_not_the_users(world: GroupWorld) -> None:
 
 def test_a_full_group_takes_nobody_more(world: GroupWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """The member above the bound is refused, may try again, and has room when another leaves."""
-    monkeypatch.setattr("consumer_groups.coordinator.membership.MEMBERS_PER_GROUP_MAX", 2)
+    monkeypatch.setattr("consumer_groups.coordinator.checks.MEMBERS_PER_GROUP_MAX", 2)
     first = world.join("m1")
     world.join("m2")
     with pytest.raises(RefusedCall) as refused:

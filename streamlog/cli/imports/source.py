@@ -7,6 +7,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
@@ -21,6 +22,7 @@ from streamlog.client import TopicPartition
 kafka_admin: Any = admin  # its annotations lack half of its public names
 
 TIMEOUT_S: Final = 15
+REFRESH_S: Final = 3
 PAUSE_S: Final = 0.2
 """Of a poll, and before a call is repeated."""
 POLL_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -226,6 +228,10 @@ class Source:
                     if error.args[0].name() not in _PASSING:
                         raise self._failure(what, error.args[0]) from None
                 await asyncio.sleep(PAUSE_S)
+                # Else librdkafka keeps a dead controller or leader until its next refresh, in minutes.
+                with suppress(KafkaException):
+                    refresh = self._thread.submit(self._admin.list_topics, timeout=REFRESH_S)
+                    await asyncio.wrap_future(refresh)
         finally:
             self._calls.remove(entry)
 

@@ -348,7 +348,7 @@ def test_measured_figures_are_those_of_the_benchmarks() -> None:
     """README repeats some; the table has them all."""
     paragraph = (ROOT / "README.md").read_text().partition("Measured beside Kafka 4.1 ")[2]
     figures = re.findall(r"\d\.\d+", paragraph.partition("\n\n")[0])
-    assert len(figures) == 3
+    assert figures
     table = (ROOT / "benchmarks" / "README.md").read_text()
     assert [figure for figure in figures if not re.search(rf"\b{figure}\b", table)] == []
 

@@ -11,6 +11,7 @@ import logging
 import zlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from replication.transport.tasks import TaskOwner
@@ -102,6 +103,24 @@ class Intake:
             if self._queue.open.has_room(level):
                 self._room[level].set()
 
+    async def read_for(self, partitions: frozenset[PartitionId]) -> bool:
+        """A turn for one of these, however much of others was read ahead: the receivers of those may be
+        slow, or gone. False: none can have one. Raises StreamlogError."""
+        unread = (
+            (at, level)
+            for at, level in self._readers
+            if at in partitions
+            and self._position(at, level) < self.ends.get(at, 0)
+            and self._queue.open.has_room(level[0], is_wanted=True)
+        )
+        if key := max(unread, key=lambda each: each[1][0], default=None):
+            self._readers[key] = self._readers.pop(key)  # The others come first next time.
+            await self._load(*key)
+            if key in self._readers:
+                self._take_turn(*key, is_wanted=True)
+                self._on_read()
+        return key is not None
+
     def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
         """Or has no room to."""
         return all(
@@ -163,7 +182,10 @@ class Intake:
         self.problems.pop(partition, None)
         if self._logs.cached(partition, offset):
             return
-        start, self.ends[partition] = await self._logs.load(partition, offset)
+        start, end = await self._logs.load(partition, offset)
+        if partition not in self._queue.cursors:  # Unbound meanwhile.
+            return
+        self.ends[partition] = end
         if (lowest := min(self._queue.cursors[partition])) < start:
             self._count_deleted(start - lowest if lowest else 0)
             self._advance(partition, range(PRIORITIES), start)
@@ -175,18 +197,29 @@ class Intake:
                 "queue_records_deleted", extra={"queue": self._queue.head.name, "count": deleted}
             )
 
-    def _take_turn(self, partition: PartitionId, level: range) -> None:
+    def _take_turn(self, partition: PartitionId, level: range, *, is_wanted: bool = False) -> None:
         offset, now = self._position(partition, level), self._now()
-        stop = offset + TURN_RECORDS
+        stop, has_room = (
+            offset + TURN_RECORDS,
+            partial(self._queue.open.has_room, level[0], is_wanted=is_wanted),
+        )
         while batch := self._logs.cached(partition, offset):
             end = batch.header.end_offset
-            offset = self._admit(partition, level, batch, range(offset, min(stop, end)), now)
+            offset = self._admit(
+                partition, level, batch, range(offset, min(stop, end)), now, has_room
+            )
             if offset < end:
                 break
         self._advance(partition, level, offset)
 
     def _admit(
-        self, partition: PartitionId, level: range, batch: Batch, offsets: range, now: Now
+        self,
+        partition: PartitionId,
+        level: range,
+        batch: Batch,
+        offsets: range,
+        now: Now,
+        has_room: Callable[[], bool],
     ) -> int:
         """Returns how far it came."""
         queue, filters, base = self._queue, self._filters[partition[0]], batch.header.base_offset
@@ -198,7 +231,7 @@ class Intake:
                 continue
             if filters and not any(passes(each, record) for each in filters):
                 continue
-            if not queue.open.has_room(level[0]):
+            if not has_room():
                 return offset
             queue.admit(message_of(partition, offset, batch, record, priority), now)
         return offsets.stop

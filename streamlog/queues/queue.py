@@ -21,6 +21,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
 from streamlog.queues.core.definition import altered, bound_topics, check_range, named_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
+from streamlog.queues.core.open_messages import Only
 from streamlog.queues.core.state import DELAYED, LEASED, READY, PartitionId, QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
@@ -50,6 +51,7 @@ _LOG = logging.getLogger(__name__)
 @dataclass(slots=True, eq=False)
 class _Receiver:
     request: pb.ReceiveRequest
+    only: Only
     served: asyncio.Event = field(default_factory=asyncio.Event)
     leases: Sequence[Lease] = ()
     leased_at_ms: float = 0.0
@@ -126,12 +128,19 @@ class Queue:
         if len(self._receivers) >= RECEIVERS_MAX:
             why = f"{RECEIVERS_MAX} receivers wait at queue {self.name}, the most that may"
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
-        came_ms, topics = self._clock.monotonic_ms(), self.topics
+        came_ms, topics, only = self._clock.monotonic_ms(), self.topics, self._only(request)
         if not request.wait_ms and len(self._queue.open.by_phase[READY]) <= request.max_messages:
             await self._catch_up()
+        if only is not None:
+            with suppress(TimeoutError, StreamlogError):
+                async with asyncio.timeout(CATCH_UP_S):
+                    while not self._queue.open.has_offers(only) and await self._intake.read_for(
+                        only
+                    ):
+                        await asyncio.sleep(0)
         if self._has_ended:
             raise self._restarting()
-        receiver = _Receiver(request)
+        receiver = _Receiver(request, only)
         self._receivers[receiver] = None
         self._due.set()
         try:
@@ -147,9 +156,19 @@ class Queue:
         finally:
             self._receivers.pop(receiver, None)
 
+    def _only(self, request: pb.ReceiveRequest) -> Only:
+        """With the partitions of dead letters: only its record tells where a redriven one came from."""
+        if not request.partitions:
+            return None
+        if request.several_per_key:
+            why = "partitions and several_per_key can not be asked for together"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        named = ((each.topic_id, n) for each in request.partitions for n in each.partitions)
+        return frozenset((*filter(self._queue.cursors.__contains__, named), *self._queue.resolved))
+
     async def _delivery(self, receiver: _Receiver, came_ms: float) -> pb.ReceiveResponse:
         if not (leases := receiver.leases):
-            return pb.ReceiveResponse()
+            return pb.ReceiveResponse(lease_ms=self._lease_ms(receiver.request))
         granted, queue_id = leases[0][2], self._queue.head.queue_id
         await self._commit(granted.lease)
         records = await self._records(leases)
@@ -168,6 +187,13 @@ class Queue:
                 self._queue.drop([id_])
                 self._due.set()
                 continue
+            if original is not record and receiver.only is not None:
+                source = self._logs.view.topic(name)
+                origin = source.topic_id if source else 0, partition
+                if origin not in receiver.only:
+                    self._queue.open.note_origin(id_, origin)
+                    self._release([(id_, message, delivery)], 0)
+                    continue
             response.messages.add(
                 receipt=_RECEIPT.pack(queue_id, id_, delivery.lease),
                 topic=name,
@@ -348,20 +374,27 @@ class Queue:
             if room <= 0:
                 self._due.set()
                 return
-            if queue.open.has_offers and queue.throttle.next_ms <= now.monotonic_ms:
-                lease_ms = asked.lease_ms if asked.HasField("lease_ms") else queue.config.lease_ms
+            if queue.open.has_offers(receiver.only) and queue.throttle.next_ms <= now.monotonic_ms:
+                lease_ms = self._lease_ms(asked)
                 receiver.leased_at_ms, count = now.monotonic_ms, asked.max_messages or 1
                 several = asked.several_per_key
-                receiver.leases = queue.lease(count, lease_ms, now, several_per_key=several)
+                receiver.leases = queue.lease(
+                    count, lease_ms, now, receiver.only, several_per_key=several
+                )
                 room -= len(receiver.leases)
             elif asked.wait_ms:
                 continue
             del self._receivers[receiver]
             receiver.served.set()
 
+    def _lease_ms(self, asked: pb.ReceiveRequest) -> int:
+        return asked.lease_ms if asked.HasField("lease_ms") else self._queue.config.lease_ms
+
     async def _until_due(self) -> None:
         queue = self._queue
-        throttled_ms = queue.throttle.next_ms if self._receivers and queue.open.has_offers else inf
+        receivers = self._receivers if queue.open.has_offers() else ()
+        could_deliver = any(queue.open.has_offers(each.only) for each in receivers)
+        throttled_ms = queue.throttle.next_ms if could_deliver else inf
         due_ms = min(queue.open.next_timer_ms(), throttled_ms, self._cursors_ms())
         left_s = None if due_ms == inf else max(1, due_ms - self._clock.monotonic_ms()) / 1_000
         with suppress(TimeoutError):

@@ -238,18 +238,28 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[QueueDescription, _Mapping]]] = ...) -> None: ...
 
 class ReceiveRequest(_message.Message):
-    __slots__ = ("queue", "max_messages", "wait_ms", "lease_ms", "several_per_key")
+    __slots__ = ("queue", "max_messages", "wait_ms", "lease_ms", "several_per_key", "partitions")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     SEVERAL_PER_KEY_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     queue: str
     max_messages: int
     wait_ms: int
     lease_ms: int
     several_per_key: bool
-    def __init__(self, queue: _Optional[str] = ..., max_messages: _Optional[int] = ..., wait_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., several_per_key: bool = ...) -> None: ...
+    partitions: _containers.RepeatedCompositeFieldContainer[QueuePartitions]
+    def __init__(self, queue: _Optional[str] = ..., max_messages: _Optional[int] = ..., wait_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., several_per_key: bool = ..., partitions: _Optional[_Iterable[_Union[QueuePartitions, _Mapping]]] = ...) -> None: ...
+
+class QueuePartitions(_message.Message):
+    __slots__ = ("topic_id", "partitions")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueueMessage(_message.Message):
     __slots__ = ("receipt", "topic", "partition", "offset", "timestamp_ms", "record", "deliveries", "first_delivered_at_ms")

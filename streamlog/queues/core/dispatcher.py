@@ -22,7 +22,7 @@ from copy import deepcopy
 from typing import Final, NamedTuple
 
 from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
-from streamlog.queues.core.open_messages import OpenMessages
+from streamlog.queues.core.open_messages import Only, OpenMessages
 from streamlog.queues.core.state import (
     DEAD,
     DELAYED,
@@ -157,12 +157,14 @@ class Dispatcher:
                 self._put(id_, READY)
             self._watch_expiry(id_, now)
 
-    def lease(self, count: int, lease_ms: int, now: Now, *, several_per_key: bool) -> list[Lease]:
+    def lease(
+        self, count: int, lease_ms: int, now: Now, only: Only = None, *, several_per_key: bool
+    ) -> list[Lease]:
         """Call `tick` first, and `next_change` before the next: a revision leases a message once."""
         leases: list[Lease] = []
         held, room, revision = self.open, RECEIVE_BYTES, self.head.revision + 1
         until_ms = now.wall_ms + lease_ms
-        for id_ in held.in_turn(several_per_key=several_per_key):
+        for id_ in held.in_turn(only, several_per_key=several_per_key):
             message, before = held.messages[id_], held.delivery(id_)
             room -= message.size_bytes
             is_full = len(leases) == count or (leases and room < 0)

@@ -15,12 +15,23 @@ from typing import Final
 from sortedcontainers import SortedList
 
 from streamlog.model.settings.queue import QueueConfig
-from streamlog.queues.core.state import DEAD, LEASED, READY, Delivery, Message, QueueState
+from streamlog.queues.core.state import (
+    DEAD,
+    LEASED,
+    READY,
+    Delivery,
+    Message,
+    PartitionId,
+    QueueState,
+)
 
 NEW: Final = Delivery()
 READ_AHEAD: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
 """While a level offers so many messages or bytes, no more are read for it."""
+
+Only = frozenset[PartitionId] | None
+"""The partitions whose messages a receiver takes; None: all."""
 
 
 class _Level:
@@ -41,6 +52,7 @@ class OpenMessages:
         self._opened: dict[int, Message] = {}
         self._changed: dict[int, Delivery] = {}
         self._closed: list[int] = []
+        self._origins: dict[int, PartitionId] = {}
         self.arrange(config)
 
     def arrange(self, config: QueueConfig) -> None:
@@ -49,6 +61,8 @@ class OpenMessages:
         self._levels = [_Level() for _ in range(config.priority_levels)]
         self._share = max(1, config.max_open // config.priority_levels)
         self._offered: dict[int, _Level] = {}
+        self._offers: dict[PartitionId, int] = {}
+        """How many, of the partitions that have any."""
         self._lines: dict[int, deque[int]] = {}
         self._leased: Counter[int] = Counter()
         """These two by key."""
@@ -60,24 +74,26 @@ class OpenMessages:
         """Of an open message."""
         return self._deliveries.get(id_, NEW)
 
-    def has_room(self, level: int) -> bool:
-        """For one more."""
+    def has_room(self, level: int, *, is_wanted: bool = False) -> bool:
+        """For one more. `is_wanted`: a receiver waits for it, so it is not read ahead."""
         at = self._levels[level]
-        wanted = len(at.offered) < READ_AHEAD and at.offered_bytes < READ_AHEAD_BYTES
-        return wanted and at.open < self._share
+        is_wanted |= len(at.offered) < READ_AHEAD and at.offered_bytes < READ_AHEAD_BYTES
+        return is_wanted and at.open < self._share
 
     def is_full(self, message: Message) -> bool:
         """Its level has its share of max.open."""
         return self._level_of(message).open >= self._share
 
-    @property
-    def has_offers(self) -> bool:
+    def has_offers(self, only: Only = None) -> bool:
         """Something can be delivered."""
-        return bool(self._offered)
+        return bool(self._offers) if only is None else not only.isdisjoint(self._offers)
 
-    def in_turn(self, *, several_per_key: bool) -> Iterator[int]:
+    def in_turn(self, only: Only, *, several_per_key: bool) -> Iterator[int]:
         """What can be delivered; the caller leases each before it asks for the next."""
         for level in reversed(self._levels):
+            if only is not None:
+                yield from (id_ for id_ in list(level.offered) if self._partition_of(id_) in only)
+                continue
             while level.offered:
                 id_ = level.offered[0]
                 line = self._lines.get(self.messages[id_].key_hash) if several_per_key else None
@@ -103,7 +119,13 @@ class OpenMessages:
         self._deadlines.pop(id_, None)
         self._moved(id_, self._deliveries.pop(id_, NEW).phase, None)
         del self.messages[id_]
+        self._origins.pop(id_, None)
         self._closed.append(id_)
+
+    def note_origin(self, id_: int, partition: PartitionId) -> None:
+        """A redriven message counts as one of the partition that it came from, once that is known."""
+        if id_ in self.by_phase[LEASED]:
+            self._origins[id_] = partition
 
     @property
     def has_changes(self) -> bool:
@@ -167,10 +189,17 @@ class OpenMessages:
             level = self._offered[id_] = self._level_of(self.messages[id_])
             level.offered.add(id_)
             level.offered_bytes += self.messages[id_].size_bytes
+            partition = self._partition_of(id_)
+            self._offers[partition] = self._offers.get(partition, 0) + 1
         elif not is_offered and id_ in self._offered:
             level = self._offered.pop(id_)
             level.offered.remove(id_)
             level.offered_bytes -= self.messages[id_].size_bytes
+            if left := self._offers.pop(partition := self._partition_of(id_)) - 1:
+                self._offers[partition] = left
+
+    def _partition_of(self, id_: int) -> PartitionId:
+        return self._origins.get(id_) or self.messages[id_][:2]
 
     def _level_of(self, message: Message) -> _Level:
         return self._levels[min(message.priority, len(self._levels) - 1)]

@@ -61,6 +61,9 @@ VERSIONS: Final = {
     "DescribeCluster": "0-1",
     "ConsumerGroupHeartbeat": "0-1",
     "ConsumerGroupDescribe": "0-1",
+    "ShareGroupHeartbeat": "1",
+    "ShareFetch": "1",
+    "ShareAcknowledge": "1",
     "ConsumerProtocolSubscription": "0-3",
     "ConsumerProtocolAssignment": "0-3",
 }

@@ -52,6 +52,10 @@ _FITTING: Final[dict[str, Sequence[object]]] = {
     "resource_type resource_type_filter": (2, 2, 3, 4),
     "count operation permission_type": (3,),
     "partitions partition_indexes offset fetch_offset committed_offset": (0, 1, 2),
+    "ShareGroupHeartbeatRequest.member_id ShareFetchRequest.member_id": ("member",),
+    "ShareAcknowledgeRequest.member_id": ("member",),
+    "share_session_epoch": (0, 0, 1, 1, 2, -1),
+    "first_offset last_offset acknowledge_types max_records": (1, 2, 3),
     "timestamp": (-3, -2, -1, 0),
     "SaslHandshakeRequest.mechanism": ("SCRAM-SHA-256", "OAUTHBEARER"),
 }
@@ -63,6 +67,7 @@ _EMBEDDED: Final = {
 _MEMBERS: Final = (
     ("JoinGroup", "JoinGroup", "SyncGroup", "Heartbeat", "OffsetCommit", "DescribeGroups"),
     (*["ConsumerGroupHeartbeat"] * 3, "OffsetCommit", "ConsumerGroupDescribe"),
+    ("ShareGroupHeartbeat", "ShareFetch", "Produce", *["ShareFetch", "ShareAcknowledge"] * 2),
 )
 """What only gets far in this order."""
 

@@ -150,7 +150,8 @@ def _resources(right: Right, request: object) -> list[str | int]:
 
 
 def _values(message: Any, name: str) -> Iterable[Any]:
-    value = getattr(message, name)
+    if (value := getattr(message, name)) is None:  # Kafka's null is judged as an empty name.
+        value = ""
     if isinstance(value, Message):
         return (value,) if message.HasField(name) else ()
     return (value,) if isinstance(value, str | int | Mapping) else value

@@ -18,8 +18,10 @@ from streamlog.cluster.calls import refusal_of
 from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
 from streamlog.kafka.codec import Message, MessageT
+from streamlog.kafka.share.state import ShareConsumer
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.queues.queues import Queues
 
 ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
 
@@ -37,6 +39,7 @@ class Parts:
     group_host: GroupHost
     groups: Groups
     broker: Broker
+    queues: Queues
     clock: ClusterClock
     random: Random
     network: Network
@@ -58,6 +61,8 @@ class Request(Generic[MessageT]):
     """For Produce: the connection's next Produce need not wait until this handler has ended."""
     redirects: Redirects
     """For Fetch: of the connection."""
+    share_consumer: ShareConsumer
+    """For share groups: of the connection."""
     _methods: Mapping[str, tuple[str, UnaryHandler]]
 
     async def native(self, method: str, request: Protobuf, answer: type[ProtobufT]) -> ProtobufT:

@@ -26,6 +26,7 @@ from streamlog.kafka.api import AnyApi, CloseConnection, Request
 from streamlog.kafka.codec import Malformed
 from streamlog.kafka.frames import Frame
 from streamlog.kafka.handshake import Handshake
+from streamlog.kafka.share.state import ShareConsumer
 from streamlog.model.access.rules import KAFKA_RULES, Callers, Rule, Usage
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
@@ -68,7 +69,7 @@ class Connection:
         self, stream: FramedStream, session: Session, handshake: Handshake, shared: Shared
     ) -> None:
         self.call, self.session = stream.call, session
-        self._redirects = Redirects()
+        self._redirects, self._share_consumer = Redirects(), ShareConsumer()
         self._stream, self._handshake, self._shared = stream, handshake, shared
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
         self._tasks = TaskOwner(self.close)
@@ -198,7 +199,14 @@ class Connection:
         call = self.session.call(f"/{SERVICE}/{api.name}", rule, frame.client_id)
         software, methods = self._handshake.software, self._shared.methods
         request = Request(
-            frame.body, frame.version, call, software, let_next_begin, self._redirects, methods
+            frame.body,
+            frame.version,
+            call,
+            software,
+            let_next_begin,
+            self._redirects,
+            self._share_consumer,
+            methods,
         )
         try:
             with self._shared.counted(call.method[1:]):

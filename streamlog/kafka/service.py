@@ -20,6 +20,7 @@ from streamlog.kafka.connection import SERVICE, Connection, Shared
 from streamlog.kafka.groups.apis import apis as group_apis
 from streamlog.kafka.handshake import Handshake
 from streamlog.kafka.records.apis import apis as record_apis
+from streamlog.kafka.share.apis import apis as share_apis
 from streamlog.model.access.rules import KAFKA_RULES
 from streamlog.model.errors import StreamlogError
 from streamlog.model.log_limit import LogLimit
@@ -45,12 +46,17 @@ class KafkaService:
     ) -> None:
         """`counted`: of the node's gate."""
         self._access, self._counted = access, counted
-        self._apis = [*record_apis(parts), *group_apis(parts), *admin_apis(parts)]
+        self._apis = [
+            *record_apis(parts),
+            *group_apis(parts),
+            *share_apis(parts),
+            *admin_apis(parts),
+        ]
         for api in self._apis:
             invariant(api.name in KAFKA_RULES, "an API has no rule", api=api.name)
         methods = {
             name: (f"/{service.name}/{name}", handler)
-            for service in parts.broker.services()
+            for service in (*parts.broker.services(), parts.queues.service.service())
             for name, handler in access.control.guarded(service).unary.items()
         }
         settings = parts.settings

@@ -38,13 +38,13 @@ class Queues:
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, logs, ports.random
         )
-        self._service = QueueService(node_id, view, self._calls, self.coordinators)
+        self.service = QueueService(node_id, view, self._calls, self.coordinators)
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)
         self._schedule_service = ScheduleService(view, self._calls, self.schedules)
 
     def services(self) -> list[Service]:
         """For the listeners."""
-        return [self._service.service(), self._schedule_service.service(), self._calls.service()]
+        return [self.service.service(), self._schedule_service.service(), self._calls.service()]
 
     async def start(self) -> None:
         """The node knows its metadata already."""

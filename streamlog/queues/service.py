@@ -62,13 +62,14 @@ class QueueService(Forwarding[QueueCoordinator]):
 
     def service(self) -> Service:
         """For the listeners."""
-        handlers = {name: partial(self._forward, name) for name in _METHODS}
+        handlers = {name: partial(self.forward, name) for name in _METHODS}
         unary = {**handlers, "ListQueues": partial(self._list)}
         return Service(SERVICE, {name: partial(guarded, each) for name, each in unary.items()}, {})
 
     # At the node that took the call.
 
-    async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
+    async def forward(self, name: str, call: Call, data: bytes) -> bytes:
+        """The caller has the method's right on the queue; its permit is asked for the topics."""
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
         to = await self._partition_of(queue)

@@ -323,6 +323,7 @@ class Node:
             member.groups,
             member.consumer_groups,
             member.broker,
+            member.queues,
             member.clock,
             ports.random,
             ports.network,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -16,6 +17,16 @@ PATIENT: Final = CallPolicy(
 )
 """A change that is not answered in time may have been made, and is not tried again by itself. So
 its time is longer than that which a node itself takes to find the leader of the metadata."""
+
+
+def deadline() -> Callable[[], None]:
+    """For a loop that blocks: gives what fails when it is called after PATIENCE_S."""
+    end_s = time.monotonic() + PATIENCE_S
+
+    def in_time() -> None:
+        assert time.monotonic() < end_s, f"it did not happen within {PATIENCE_S} s"
+
+    return in_time
 
 
 async def until(condition: Callable[[], object]) -> None:

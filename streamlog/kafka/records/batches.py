@@ -6,6 +6,7 @@ docs/formats.md has the bytes. Invariant: what `validated` lets pass, readers of
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -76,8 +77,19 @@ def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
         *(producer if header.has_producer else (-1, -1, -1)),
         header.record_count,
     )
+    return _header(header.base_offset, checked, payload)
+
+
+def plain_batch(base_offset: int, times_ms: Sequence[int], records: bytes) -> bytes:
+    """Of uncompressed records with these timestamps, whose deltas count from the first."""
+    count = len(times_ms)
+    checked = _CHECKED.pack(0, count - 1, times_ms[0], max(times_ms), -1, -1, -1, count)
+    return _header(base_offset, checked, records) + records
+
+
+def _header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
     length = HEADER_BYTES - _UNCOUNTED_BYTES + len(payload)
-    return _UNCHECKED.pack(header.base_offset, length, -1, _MAGIC, _crc(checked, payload)) + checked
+    return _UNCHECKED.pack(base_offset, length, -1, _MAGIC, _crc(checked, payload)) + checked
 
 
 def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:

@@ -3,7 +3,7 @@
 from streamlog.model.access.scram import SHA_256, ScramClient
 from tests.fakes.closed_world import PASSWORD, salted
 from tests.fakes.kafka_batches import batch
-from tests.kafka.oracle import admin, groups, records
+from tests.kafka.oracle import admin, groups, records, share
 
 ANY = 1
 TOPIC, GROUP, CLUSTER = 2, 3, 4
@@ -123,6 +123,9 @@ def rights(c):
     groups.describe(c, "group")
     groups.beat(c, "group", "a", 0)
     c.ask("ConsumerGroupDescribe: group", group_ids=["~g"])
+    share.beat(c, "ShareGroupHeartbeat: group", 0, ["~seen"])
+    share.fetch(c, "ShareFetch: group", topic, 0)
+    share.acknowledge(c, "group", topic, 1)
     c.ask("DeleteGroups: group", groups_names=["~g", "~own"])
     c.ask("OffsetDelete: group", group_id="~own", topics=[("~t", [(0,)])])
 

@@ -23,6 +23,7 @@ CHOSEN = {
 """By the broker: compared by the name that a conversation gave the value, else as "some"."""
 OFFSETS = {
     *("base_offset", "offset", "log_start_offset"),
+    *("first_offset", "last_offset"),
     *("high_watermark", "last_stable_offset", "low_watermark"),
 }
 KEYS = (

@@ -30,7 +30,13 @@ DIFFERENCES = {
     ],
     "a member whose group or epoch is unknown joins again": [
         "(OffsetCommit|ConsumerGroupHeartbeat) .*unknown group/.* -> UNKNOWN_MEMBER_ID",
+        "ShareGroupHeartbeat .*a stranger/.* -> UNKNOWN_MEMBER_ID",
         "OffsetCommit .*ahead/.* -> UNKNOWN_MEMBER_ID",
+    ],
+    "a share consumer gets only the records that it has acquired": [r"released/.* -> \['1=b']"],
+    "a share consumer's mistake is named": [
+        "ShareFetch .*(no group|unknown topic)/error_code: UNKNOWN_SERVER_ERROR -> .*",
+        "ShareAcknowledge .*overlapping/.* -> INVALID_REQUEST",
     ],
     "OffsetFetch checks no member": [
         "OffsetFetch .*(ahead|stranger)/groups/~g/error_code: .* -> -"

@@ -5,11 +5,13 @@ import uuid
 from pathlib import Path
 
 from streamlog.kafka.errors import ErrorCode
-from tests.kafka.oracle import access, admin, groups, records
+from tests.kafka.oracle import access, admin, groups, records, share
 from tests.kafka.oracle.conversation import NEWEST, OLDEST, Conversation
 
 CONVERSATIONS = {
-    each.__name__: each for part in (records, admin, groups, access) for each in part.CONVERSATIONS
+    each.__name__: each
+    for part in (records, admin, groups, share, access)
+    for each in part.CONVERSATIONS
 }
 CODES = {code.value: code.name for code in ErrorCode}
 ANSWERS = Path(__file__).with_name("answers")

@@ -24,6 +24,10 @@ SLEEP_MS_MAX: Final = 5_000
 """So soon it notices that the clock was set, or the topic deleted."""
 FORGET_LATE_MS: Final = 1_000
 """So that one change forgets many."""
+LEAP_MS: Final = 1_000
+"""The wall clock has gained more than this on the monotonic one."""
+LEAP_HOLD_SHARE: Final = 0.2
+"""Of REMEMBERED_MS: twice as long as clients repeat a call by default."""
 
 
 class Sender:
@@ -40,6 +44,7 @@ class Sender:
         self._outbox, self._outbox_is_used = Outbox(), True
         self._stored: dict[int, None] = {}
         """Partitions that have their batch of the round."""
+        self._wall_ahead_ms = self._held_until_ms = -inf
         self.changed = asyncio.Event()
         self.problem = ""
 
@@ -58,6 +63,7 @@ class Sender:
         due_ms = next((each.time_ms for each in schedule.pending), inf)
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
         forget_ms = ended_ms + decisions.REMEMBERED_MS + FORGET_LATE_MS
+        forget_ms = max(forget_ms, now_ms + self._held_ms(now_ms))
         if self._logs.is_deleted(topic_id):
             await self._execute(partial(decisions.drop, topic_id))
         elif forget_ms < now_ms:
@@ -79,6 +85,15 @@ class Sender:
             with suppress(TimeoutError):
                 async with asyncio.timeout(sleep_ms / 1_000):
                     await self.changed.wait()
+
+    def _held_ms(self, now_ms: int) -> float:
+        """How much longer no id is forgotten. After a leap of the time, which a new sender can not rule
+        out, ids look old whose calls are still being repeated."""
+        monotonic_ms = asyncio.get_running_loop().time() * 1_000
+        before_ms, self._wall_ahead_ms = self._wall_ahead_ms, now_ms - monotonic_ms
+        if self._wall_ahead_ms > before_ms + LEAP_MS:
+            self._held_until_ms = monotonic_ms + LEAP_HOLD_SHARE * decisions.REMEMBERED_MS
+        return self._held_until_ms - monotonic_ms
 
     async def _send(self, schedule: Schedule, round_: ScheduleRound, now_ms: int) -> None:
         batches: dict[int, list[Record]] = {}

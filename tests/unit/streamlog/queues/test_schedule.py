@@ -161,6 +161,20 @@ def test_a_clock_that_is_far_ahead_sends_nothing_early(make_world):
     assert (stored(world), ask(world, "ListScheduled").problem) == ([], "")
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_call_that_is_repeated_after_the_time_has_leapt_does_nothing(world, restarts):
+    """Seed 1000273: the answer was lost, and the clock of the only node forgot the id."""
+    add(world, "keeps the schedule busy")
+    world.run(90)
+    assert add(world, "a", 0)
+    world.run(1)
+    world.cluster.jump_clock(world.node(1), 3_600_000)
+    restart(world, *[1] * restarts)
+    assert not add(world, "a", 0)
+    world.run(70)
+    assert change(world, "CancelScheduled", "a") == "UNSPECIFIED"
+
+
 def test_an_id_is_taken_until_it_is_forgotten(world, monkeypatch):
     monkeypatch.setattr(decisions, "REMEMBERED_MS", 3_000)
     monkeypatch.setattr(decisions, "ENDED_MAX", 2)

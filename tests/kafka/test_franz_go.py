@@ -16,11 +16,11 @@ ALONE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill
 """Nothing but loopback, and no process outlives the first."""
 EXCLUDED = {
     "TestTxnEtl": "transactions",
-    "TestShareGroup": "share groups",
-    "TestShareGroupETL": "share groups",
-    "TestShareGroupAckOnClose": "share groups",
-    "TestShareGroupOffsetsAdmin": "share groups",
-    "TestConsumeRegexShareSkipsInternal": "share groups",
+    "TestShareGroup": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
+    "TestShareGroupETL": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
+    "TestShareGroupAckOnClose": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
+    "TestShareGroupOffsetsAdmin": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
+    "TestConsumeRegexShareSkipsInternal": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
     "TestOAuthAuth": "a broker that accepts unsigned tokens",
     "TestIssueProduceBrokerTooOldFailsRecords": "a broker that does not show Produce 2",
     "TestAddRemovePartitions": "the second record at offset 1",

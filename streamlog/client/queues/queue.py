@@ -19,6 +19,7 @@ from streamlog.client.home import Home
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.handlers import Handlers
 from streamlog.client.queues.message import Duration, Message, duration_ms, error_text
+from streamlog.client.queues.receipts import record_of
 from streamlog.client.queues.settler import Outcome, Settler
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
@@ -240,21 +241,7 @@ class Queue:
         return None
 
     def _message(self, told: pb.QueueMessage, lease_ms: int, leased_at_s: float) -> Received:
-        record = told.record
-        return Message(
-            told.topic,
-            told.partition,
-            told.offset,
-            told.timestamp_ms,
-            record.key if record.HasField("key") else None,
-            record.value if record.HasField("value") else None,
-            tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),
-            told.deliveries,
-            told.receipt,
-            lease_ms,
-            leased_at_s,
-            self,
-        )
+        return Message(*record_of(told), told.deliveries, told.receipt, lease_ms, leased_at_s, self)
 
     def _has_messages(self) -> bool:
         """The timer comes too late when the application has blocked the loop."""

@@ -1,0 +1,83 @@
+"""Leases by their receipts, for gateways: one process receives a message, and another settles it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.schedule import ScheduleOperations
+from streamlog.client.records import ConsumerRecord
+from streamlog.v1 import queue_service_pb2 as pb
+
+Outcome = Literal["ok", "lease_ended", "gone"]
+_OUTCOMES: dict[int, Outcome] = {
+    pb.SETTLE_RESULT_OK: "ok",
+    pb.SETTLE_RESULT_LEASE_ENDED: "lease_ended",
+    pb.SETTLE_RESULT_GONE: "gone",
+}
+
+
+class Delivery(NamedTuple):
+    """A record under a lease."""
+
+    receipt: bytes
+    record: ConsumerRecord
+    deliveries: int
+    first_delivered_at_ms: int
+
+
+class Receipts:
+    """Each method is one call of QueueService; nothing is kept between them. They raise ClientError."""
+
+    def __init__(self, client: ScheduleOperations) -> None:
+        self._metadata = client._cluster()  # noqa: SLF001 - this is a part of the client
+
+    async def receive(self, queue: str, count: int, wait_ms: int, lease_ms: int) -> list[Delivery]:
+        """With order per key, several of one key may come together."""
+        request = pb.ReceiveRequest(
+            queue=queue,
+            max_messages=count,
+            wait_ms=wait_ms,
+            lease_ms=lease_ms,
+            several_per_key=True,
+        )
+        answer = await call_queues(self._metadata, request, pb.ReceiveResponse)
+        return [
+            Delivery(each.receipt, record_of(each), each.deliveries, each.first_delivered_at_ms)
+            for each in answer.messages
+        ]
+
+    async def ack(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
+        """They are done."""
+        how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
+        return await self._settle(queue, [how] if receipts else [])
+
+    async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[Outcome]:
+        """Each lease, given by its receipt, ends so many milliseconds from now."""
+        settlements = [
+            pb.Settlement(receipts=[receipt], disposition=pb.DISPOSITION_EXTEND, duration_ms=for_ms)
+            for receipt, for_ms in leases
+        ]
+        return await self._settle(queue, settlements)
+
+    async def _settle(self, queue: str, settlements: list[pb.Settlement]) -> list[Outcome]:
+        if not settlements:
+            return []
+        request = pb.SettleRequest(queue=queue, settlements=settlements)
+        answer = await call_queues(self._metadata, request, pb.SettleResponse)
+        return [_OUTCOMES[each] for each in answer.results]
+
+
+def record_of(told: pb.QueueMessage) -> ConsumerRecord:
+    """As a consumer would get it."""
+    record = told.record
+    return ConsumerRecord(
+        told.topic,
+        told.partition,
+        told.offset,
+        told.timestamp_ms,
+        record.key if record.HasField("key") else None,
+        record.value if record.HasField("value") else None,
+        tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),
+    )

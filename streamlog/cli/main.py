@@ -34,6 +34,7 @@ COMMANDS: Final = {
     "consume": "records.consume",
     "import": "imports.commands:IMPORT",
     "outbox": "outbox.commands:OUTBOX",
+    "gateway": "gateway.commands:GATEWAY",
     "export": "analytics.commands:EXPORT",
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",

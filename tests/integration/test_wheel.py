@@ -303,8 +303,8 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
     try:
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
-        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg"), error
-        assert {"analytics", "arrow", "spark", "imports", "outbox"} & {*module.name.split(".")}, module.name
+        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "uvicorn"), error
+        assert {"analytics", "arrow", "spark", "imports", "outbox", "sqs"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

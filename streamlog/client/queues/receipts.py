@@ -53,6 +53,11 @@ class Receipts:
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
         return await self._settle(queue, [how] if receipts else [])
 
+    async def release(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
+        """They come again at once, and this delivery does not count."""
+        how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
+        return await self._settle(queue, [how] if receipts else [])
+
     async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[Outcome]:
         """Each lease, given by its receipt, ends so many milliseconds from now."""
         settlements = [

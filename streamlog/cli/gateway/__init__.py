@@ -1,0 +1,1 @@
+"""`streamlog gateway`: processes that speak the protocols of other brokers."""

@@ -1,0 +1,193 @@
+"""The ASGI application: from an HTTP request to its action, and back."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+from uuid import uuid4
+
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.types import Receive, Scope, Send
+
+from streamlog.client import ClientError
+from streamlog.client.tasks import Tasks
+from streamlog.sqs import (
+    move_tasks,
+    permissions,
+    protocols,
+    publishing,
+    queues,
+    receiving,
+    sending,
+    signatures,
+    subscriptions,
+    topics,
+)
+from streamlog.sqs.call import Action, Call
+from streamlog.sqs.errors import AwsError, as_aws_error
+from streamlog.sqs.keys import Keys
+from streamlog.sqs.parameters import Parameters
+from streamlog.sqs.protocols import Result
+from streamlog.sqs.resources import ACCOUNT, SNS, SQS
+from streamlog.sqs.signatures import Signature, Signed
+
+BODY_BYTES_MAX: Final = 4 << 20
+"""A message of 1 MiB grows up to threefold in a form or in JSON."""
+HELD_BYTES_MAX: Final = 256 << 20
+"""Of the bodies of all requests that are open."""
+THREAD_BYTES: Final = 64 << 10
+"""A larger form is decoded off the event loop."""
+_ANYBODY: Final = Signature("", "", "us-east-1", "", "", "")
+
+
+async def _get_caller_identity(call: Call) -> Result:
+    """Tools ask for the account before they make ARNs."""
+    arn = f"arn:aws:iam::{ACCOUNT}:user/{call.key_id}"
+    return {"Account": ACCOUNT, "UserId": call.key_id, "Arn": arn}
+
+
+ACTIONS: Final[Mapping[str, Mapping[str, Action]]] = {
+    SQS: {
+        **queues.ACTIONS,
+        **sending.ACTIONS,
+        **receiving.ACTIONS,
+        **move_tasks.ACTIONS,
+        **permissions.ACTIONS,
+    },
+    SNS: {**topics.ACTIONS, **subscriptions.ACTIONS, **publishing.ACTIONS, **permissions.ACTIONS},
+    "sts": {"GetCallerIdentity": _get_caller_identity},
+}
+
+
+class _Exchange:
+    """One request, and what is known of it so far."""
+
+    def __init__(self, request: Request) -> None:
+        self.request, self.body = request, bytearray()
+        self.signature = signatures.parse(request.headers.get("authorization", ""))
+        self.target = request.headers.get("x-amz-target", "")
+        signed_for = self.signature.service if self.signature else ""
+        self.service = signed_for if signed_for in ACTIONS and not self.target else SQS
+        self.action = self.target.removeprefix("AmazonSQS.")
+
+    def response(self, result: Result | AwsError) -> Response:
+        if self.target:
+            return Response(*protocols.json_answer(result, str(uuid4())))
+        return Response(*protocols.xml_answer(result, str(uuid4()), self.service, self.action))
+
+
+class Application:
+    """Of one gateway."""
+
+    def __init__(self, keys: Keys, tasks: Tasks) -> None:
+        self._keys, self._tasks = keys, tasks
+        self._held_bytes = 0
+        self.stopping = asyncio.Event()
+        """When it is set, long polls are answered at once."""
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        exchange = _Exchange(Request(scope, receive))
+        try:
+            if scope["path"] == "/health":
+                response: Response = PlainTextResponse("ok\n")
+            else:
+                response = exchange.response(await self._answer(exchange))
+        except (AwsError, ClientError) as error:
+            response = exchange.response(as_aws_error(error))
+        except ClientDisconnect:
+            return
+        except Exception:
+            defect = AwsError("InternalFailure", "The gateway failed; its log says how.")
+            await exchange.response(defect)(scope, receive, send)
+            raise
+        finally:
+            self._held_bytes -= len(exchange.body)
+        await response(scope, receive, send)
+
+    async def _answer(self, exchange: _Exchange) -> Result:
+        request, signature = exchange.request, await self._authenticated(exchange)
+        if exchange.target:
+            values = protocols.decode_json(bytes(exchange.body))
+        else:
+            values = await _form(request.scope["query_string"] + b"&" + exchange.body)
+            exchange.action = Parameters(values).text("Action")
+            exchange.service = protocols.VERSIONS.get(
+                Parameters(values).text("Version"), exchange.service
+            )
+        service, action = exchange.service, exchange.action
+        if not action:
+            raise AwsError(
+                "MissingAction", "This is streamlog's gateway for SQS and SNS; name an Action."
+            )
+        if action not in ACTIONS[service]:
+            raise AwsError(
+                "InvalidAction", f"The action {action:.100} is not valid for this endpoint."
+            )
+        call = Call(
+            service,
+            action,
+            Parameters(values),
+            self._keys.store(signature.key_id),
+            key_id=signature.key_id[:128] or ACCOUNT,
+            region=signature.region,
+            origin=_origin(request),
+            path=request.scope["path"],
+            tasks=self._tasks,
+            interruptions=(request.receive, self.stopping.wait),
+        )
+        return await ACTIONS[service][action](call)
+
+    async def _authenticated(self, exchange: _Exchange) -> Signature:
+        """Reads the body, unless the request is refused without it."""
+        request, signature = exchange.request, exchange.signature
+        if not self._keys.are_checked:
+            # Else any web page could use a gateway on its reader's machine.
+            if request.method != "POST" or "origin" in request.headers:
+                why = "Without signatures, the gateway takes only POST, and nothing from browsers."
+                raise AwsError("AccessDenied", why)
+            await self._read(exchange)
+            return signature or _ANYBODY
+        if signature is None:
+            name = (
+                "IncompleteSignature"
+                if "authorization" in request.headers
+                else "MissingAuthenticationToken"
+            )
+            raise AwsError(
+                name, "Sign the request with Signature Version 4, in the header Authorization."
+            )
+        secret, scope = self._keys.secret(signature.key_id), request.scope
+        await self._read(exchange)
+        parts = scope["raw_path"], scope["query_string"], scope["headers"], bytes(exchange.body)
+        signatures.verify(signature, Signed(request.method, *parts), secret, time.time())
+        return signature
+
+    async def _read(self, exchange: _Exchange) -> None:
+        async for chunk in exchange.request.stream():
+            if len(exchange.body) + len(chunk) > BODY_BYTES_MAX:
+                raise AwsError(
+                    "RequestEntityTooLarge", f"A request may have {BODY_BYTES_MAX} bytes."
+                )
+            if self._held_bytes + len(chunk) > HELD_BYTES_MAX:
+                raise AwsError(
+                    "ServiceUnavailable", "The gateway holds too many requests; try again."
+                )
+            exchange.body += chunk
+            self._held_bytes += len(chunk)
+
+
+async def _form(form: bytes) -> dict[str, Any]:
+    if len(form) > THREAD_BYTES:
+        return await asyncio.to_thread(protocols.decode_form, form)
+    return protocols.decode_form(form)
+
+
+def _origin(request: Request) -> str:
+    """It goes back to the caller only, who may therefore say what it likes."""
+    scheme = (
+        "https" if request.headers.get("x-forwarded-proto") == "https" else request.scope["scheme"]
+    )
+    return f"{scheme}://{request.headers.get('host', 'localhost')}"

@@ -1,0 +1,101 @@
+"""Errors by the names that AWS gives them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.client import ClientError
+from streamlog.client.errors import AuthenticationFailed, PermissionDenied
+from streamlog.model.errors import INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Reason
+
+_STATUS: Final = {
+    "AccessDenied": 403,
+    "InvalidClientTokenId": 403,
+    "MissingAuthenticationToken": 403,
+    "OverLimit": 403,
+    "PurgeQueueInProgress": 403,
+    "SignatureDoesNotMatch": 403,
+    "NotFound": 404,
+    "ResourceNotFound": 404,
+    "ResourceNotFoundException": 404,
+    "RequestEntityTooLarge": 413,
+    "InternalFailure": 500,
+    "ServiceUnavailable": 503,
+}
+_SQS: Final = "AWS.SimpleQueueService."
+_CODES: Final = {
+    "sqs": {
+        "QueueDoesNotExist": f"{_SQS}NonExistentQueue",
+        "QueueNameExists": "QueueAlreadyExists",
+        **{
+            name: _SQS + name
+            for name in (
+                "BatchEntryIdsNotDistinct",
+                "BatchRequestTooLong",
+                "EmptyBatchRequest",
+                "InvalidBatchEntryId",
+                "MessageNotInflight",
+                "PurgeQueueInProgress",
+                "TooManyEntriesInBatchRequest",
+                "UnsupportedOperation",
+            )
+        },
+    },
+    "sns": {
+        "AccessDenied": "AuthorizationError",
+        "InvalidParameterValue": "InvalidParameter",
+        "MissingParameter": "InvalidParameter",
+        "QueueDoesNotExist": "NotFound",
+        "RequestThrottled": "Throttled",
+    },
+}
+
+
+class AwsError(Exception):
+    """What a request is answered with; `name` is that of the JSON protocol."""
+
+    def __init__(self, name: str, message: str) -> None:
+        super().__init__(f"{name}: {message}")
+        self.name, self.message, self.status = name, message, _STATUS.get(name, 400)
+        self.fault = "Sender" if self.status < 500 else "Receiver"
+
+    def code(self, service: str) -> str:
+        """Its name in the query protocol, and for most programs."""
+        return _CODES.get(service, {}).get(self.name, self.name)
+
+
+def invalid(name: str, value: object, reason: str) -> AwsError:
+    """Of a parameter."""
+    why = f"Value {value!s:.300} for parameter {name} is invalid. Reason: {reason}."
+    return AwsError("InvalidParameterValue", why)
+
+
+def missing(name: str) -> AwsError:
+    """Of a parameter."""
+    return AwsError("MissingParameter", f"The request must contain the parameter {name}.")
+
+
+def no_queue() -> AwsError:
+    """It does not exist."""
+    return AwsError("QueueDoesNotExist", "The specified queue does not exist.")
+
+
+def as_aws_error(error: AwsError | ClientError) -> AwsError:
+    """SDKs repeat a call that was throttled or met an unavailable service, and no other."""
+    if isinstance(error, AwsError):
+        return error
+    if error.reason in (Reason.UNKNOWN_QUEUE.name, Reason.UNKNOWN_TOPIC.name):
+        return no_queue()
+    if isinstance(error, PermissionDenied):
+        name = "AccessDenied"
+    elif isinstance(error, AuthenticationFailed):
+        name = "InvalidClientTokenId"
+    elif error.reason == Reason.QUOTA_EXCEEDED.name:
+        name = "RequestThrottled"
+    elif error.code == INVALID_ARGUMENT:
+        name = "InvalidParameterValue"
+    elif error.code == RESOURCE_EXHAUSTED and not error.retriable:
+        name = "OverLimit"
+    else:
+        name = "ServiceUnavailable"
+    return AwsError(name, str(error))

@@ -1,0 +1,193 @@
+"""SQS: tasks that move the messages of a dead-letter queue back, or to another queue.
+
+A task runs in the gateway that started it. It reports in a label of the source queue, so every gateway
+can list it, and looks there for a label that cancels it.
+
+Invariant: a message is deleted only when its copy is stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from itertools import groupby
+from typing import Any, Final
+
+from streamlog.client import ClientError
+from streamlog.sqs.call import Action, Call, raise_failure
+from streamlog.sqs.errors import AwsError, as_aws_error, invalid
+from streamlog.sqs.messages import Message, derived_id
+from streamlog.sqs.protocols import Result
+from streamlog.sqs.queues import source_names, waiting
+from streamlog.sqs.receiving import Received, receive
+from streamlog.sqs.resources import SQS, Resource, name_in_arn
+from streamlog.sqs.store import now_ms
+
+KEPT: Final = 10
+PER_SECOND_MAX: Final = 500
+REPORT_S: Final = 2.0
+SILENCE_MS: Final = 60_000
+"""A task that has not reported for so long has lost its gateway."""
+_TASK: Final = "task."
+_CANCEL: Final = "cancel."
+_MOVED: Final = "ApproximateNumberOfMessagesMoved"
+_TO_MOVE: Final = "ApproximateNumberOfMessagesToMove"
+_STOPPED: Final = "The gateway that ran the task has stopped; start another task."
+
+
+def _tasks(source: Resource) -> dict[str, dict[str, Any]]:
+    """By id, newest first."""
+    tasks = {id_: json.loads(text) for id_, text in sorted(source.labels(_TASK).items())[::-1]}
+    for id_, task in tasks.items():
+        is_silent = now_ms() - task.pop("reported_ms") > SILENCE_MS
+        if task["Status"] != "RUNNING":
+            continue
+        if is_silent:
+            task.update(Status="FAILED", FailureReason=_STOPPED)
+        elif id_ in source.labels(_CANCEL):
+            task["Status"] = "CANCELLING"
+        else:
+            task["TaskHandle"] = f"{source.name}:{id_}"
+    return tasks
+
+
+class _Move:
+    """One task."""
+
+    def __init__(
+        self, call: Call, source: Resource, origins: list[str], task: dict[str, Any]
+    ) -> None:
+        self._store, self._source, self._origins, self._task = call.store, source, origins, task
+        self.id = str(task["StartedTimestamp"])
+
+    async def report(self, **changes: str) -> None:
+        self._task.update(changes, reported_ms=now_ms())
+        await self._store.alter(self._source, {_TASK + self.id: json.dumps(self._task)})
+
+    async def run(self) -> None:
+        end = {"Status": "FAILED", "FailureReason": _STOPPED}
+        try:
+            end = {"Status": await self._move_all()}
+        except (AwsError, ClientError) as error:
+            told = as_aws_error(error)
+            end["FailureReason"] = f"{told.code(SQS)}: {told.message:.300}"
+        finally:
+            with suppress(ClientError, TimeoutError):
+                async with asyncio.timeout(5 * REPORT_S):
+                    await self.report(**end)
+
+    async def _move_all(self) -> str:
+        """No more than there were at first: those that fail again come back meanwhile."""
+        task, reported_s = self._task, time.monotonic()
+        per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
+        while (left := task[_TO_MOVE] - task[_MOVED]) > 0:
+            began_s = time.monotonic()
+            if began_s - reported_s >= REPORT_S:
+                source, reported_s = await self._store.find(SQS, self._source.name), began_s
+                if source is None or self.id in source.labels(_CANCEL):
+                    return "CANCELLED"
+                await self.report()
+            count = min(left, per_second // 10 or 1)
+            if not (found := await receive(self._store, self._source, count, 0, SILENCE_MS)):
+                break
+            try:
+                await self._move(found)
+            except (AwsError, ClientError):  # Those that were not moved are visible again.
+                leases = [(each.receipt, 0) for each, _ in found]
+                await self._store.receipts.extend(self._source.stored_name, leases)
+                raise
+            await asyncio.sleep(began_s + len(found) / per_second - time.monotonic())
+        return "COMPLETED"
+
+    async def _move(self, found: list[Received]) -> None:
+        for name, together in groupby(found, self._destination):
+            part = list(together)
+            if (queue := await self._store.find(SQS, name, cached=True)) is None:
+                error = "QueueDoesNotExist" if name else "CouldNotDetermineMessageSource"
+                raise AwsError(error, f"Message {part[0][1].id} has no queue to go to.")
+            raise_failure(
+                await self._store.send(queue, [(_copy(queue, each), None) for each in part])
+            )
+            await self._store.receipts.ack(self._source.stored_name, [d.receipt for d, _ in part])
+            self._task[_MOVED] += len(part)
+
+    def _destination(self, received: Received) -> str:
+        """Whoever writes to the queue's topic could name any queue as the origin."""
+        origin = received[1].source.removeprefix(f"{SQS}.")
+        given = name_in_arn(SQS, self._task["DestinationArn"])
+        return given or (origin if origin in self._origins else "")
+
+
+def _copy(to: Resource, received: Received) -> Message:
+    """A new message. A FIFO queue must not take it for the original, but must know a second copy."""
+    (_, record, _, _), (message, id_, *_) = received
+    system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
+    if to.is_fifo:
+        system["MessageDeduplicationId"] = derived_id(id_, record.topic, record.offset)
+    return replace(message, system=system)
+
+
+async def _queue_of(call: Call, parameter: str) -> Resource:
+    if not (name := name_in_arn(SQS, arn := call.parameters.required(parameter))):
+        raise invalid(parameter, arn, f"It must look like {call.arn(SQS, 'NAME')}")
+    if (queue := await call.store.find(SQS, name)) is None:
+        why = f"The resource that you specified for the {parameter} parameter doesn't exist."
+        raise AwsError("ResourceNotFoundException", why)
+    return queue
+
+
+async def _start(call: Call) -> Result:
+    source, given = await _queue_of(call, "SourceArn"), call.parameters
+    if not (origins := await source_names(call, source)):
+        raise invalid("SourceArn", source.name, "It must be the dead-letter queue of a queue")
+    if destination := given.text("DestinationArn"):
+        to = await _queue_of(call, "DestinationArn")
+        if to.is_fifo != source.is_fifo or to.name == source.name:
+            raise invalid(
+                "DestinationArn", destination, "It must be another queue of the same type"
+            )
+    tasks = _tasks(source)
+    if any(each["Status"] in ("RUNNING", "CANCELLING") for each in tasks.values()):
+        raise invalid("SourceArn", source.name, "There is already a task running")
+    task = {
+        "Status": "RUNNING",
+        "SourceArn": given.text("SourceArn"),
+        "DestinationArn": destination or None,
+        "MaxNumberOfMessagesPerSecond": given.number(
+            "MaxNumberOfMessagesPerSecond", 1, PER_SECOND_MAX
+        ),
+        "StartedTimestamp": now_ms(),
+        _MOVED: 0,
+        _TO_MOVE: waiting(source),
+    }
+    if old := [prefix + id_ for id_ in [*tasks][KEPT - 1 :] for prefix in (_TASK, _CANCEL)]:
+        await call.store.alter(source, dict.fromkeys(old))
+    move = _Move(call, source, origins, task)
+    await move.report()
+    call.tasks.start(move.run())
+    return {"TaskHandle": f"{source.name}:{move.id}"}
+
+
+async def _list(call: Call) -> Result:
+    tasks = _tasks(await _queue_of(call, "SourceArn"))
+    return {"Results": [*tasks.values()][: call.parameters.number("MaxResults", 1, KEPT) or 1]}
+
+
+async def _cancel(call: Call) -> Result:
+    name, _, id_ = call.parameters.required("TaskHandle").partition(":")
+    source = await call.store.find(SQS, name)
+    if source is None or "TaskHandle" not in (task := _tasks(source).get(id_, {})):
+        raise AwsError("ResourceNotFoundException", "No task with this handle is running.")
+    await call.store.alter(source, {_CANCEL + id_: ""})
+    return {_MOVED: task[_MOVED]}
+
+
+ACTIONS: Final[Mapping[str, Action]] = {
+    "CancelMessageMoveTask": _cancel,
+    "ListMessageMoveTasks": _list,
+    "StartMessageMoveTask": _start,
+}

@@ -1,0 +1,168 @@
+"""A gateway with signatures and HTTPS before a real closed node: rights are the node's."""
+
+import asyncio
+import subprocess
+from contextlib import ExitStack, closing
+
+import pytest
+from botocore.exceptions import ClientError
+
+from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.client import Acl, Operation, ResourceType
+from streamlog.client.sync import Admin
+from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
+from tests.fakes.node_processes import until
+from tests.fakes.sqs_gateway import gateway
+
+TOPIC, GROUP = ResourceType.TOPIC, ResourceType.GROUP
+
+
+class Site:
+    def __init__(self, node, admin, stack):
+        self.node, self.admin, self._stack = node, admin, stack
+        self.file = node.certs.parent / "sqs.keys"
+        self.file.touch(0o600)
+        admin.create_user("owner", None)
+        topic = "CREATE", "READ", "WRITE", "ALTER_CONFIGS", "DELETE"
+        rights = (
+            (Operation.DELETE, GROUP),
+            (Operation.READ, GROUP),
+            *((Operation[o], TOPIC) for o in topic),
+        )
+        admin.alter_access(
+            put=[Acl("User:owner", *r, p, True) for r in rights for p in ("sqs.", "sns.")]
+        )
+        owner = self.key("owner")
+        own = node.certs / "node-1"
+        https = "--https-cert-file", own / "server.crt", "--https-key-file", own / "server.key"
+        options = "--ca-file", node.ca_file, "--keys-file", self.file, *https
+        self.gateway = stack.enter_context(gateway(node.bootstrap, *options))
+        self.sqs, self.sns = (self.client(owner, service) for service in ("sqs", "sns"))
+
+    def key(self, user):
+        token = self.admin.create_api_key(user).token
+        with self.file.open("a") as file:
+            print(token, "# of", user, file=file)
+        return token
+
+    def client(self, token, service="sqs", secret=None):
+        made = self.gateway.client(
+            service, token[4:20], secret or token, verify=str(self.node.ca_file)
+        )
+        return self._stack.enter_context(closing(made))
+
+    def user(self, name, *rights, service="sqs"):
+        self.admin.create_user(name, None)
+        self.admin.alter_access(put=[Acl(f"User:{name}", *each) for each in rights])
+        token = self.key(name)
+        sts = self.client(token, "sts")
+        until(lambda: not code(sts.get_caller_identity), "the file is read")
+        return self.client(token, service), token
+
+
+def code(call, **given):
+    try:
+        call(**given)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    return None
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    node = LocalCluster(tmp_path_factory.mktemp("closed"), 1, secure=True)
+    with ExitStack() as stack:
+        stack.callback(node.kill_all)
+        asyncio.run(node.start())
+        yield Site(node, stack.enter_context(Admin(node.bootstrap, security=node.security)), stack)
+
+
+def sender(name):
+    return (Operation.DESCRIBE, GROUP, name), (Operation.WRITE, TOPIC, name)
+
+
+def test_a_key_has_the_rights_of_its_user(site):
+    url = site.sqs.create_queue(QueueName="jobs")["QueueUrl"]
+    assert url == f"{site.gateway.url}/123456789012/jobs"
+    site.sqs.create_queue(QueueName="private")
+    shop, _ = site.user("shop", *sender("sqs.jobs"))
+    worker, _ = site.user(
+        "worker", (Operation.READ, GROUP, "sqs.jobs"), (Operation.READ, TOPIC, "sqs.jobs")
+    )
+    shop.send_message(QueueUrl=url, MessageBody="x")
+    assert shop.list_queues()["QueueUrls"] == [url]
+    assert {
+        code(shop.receive_message, QueueUrl=url),
+        code(shop.purge_queue, QueueUrl=url),
+        code(shop.delete_queue, QueueUrl=url),
+        code(shop.send_message, QueueUrl="private", MessageBody="x"),
+        code(shop.create_queue, QueueName="another"),
+        code(worker.send_message, QueueUrl=url, MessageBody="x"),
+        code(worker.send_message, QueueUrl=url, MessageBody="x", DelaySeconds=1),
+    } == {"AccessDenied"}
+    (message,) = worker.receive_message(QueueUrl=url, WaitTimeSeconds=20)["Messages"]
+    worker.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+    for client in (shop, worker):
+        told = client.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]
+        assert told["ApproximateNumberOfMessagesNotVisible"] == "0"
+
+
+def test_a_publish_that_may_not_reach_a_queue_fails(site):
+    topic = site.sns.create_topic(Name="news")["TopicArn"]
+    site.sqs.create_queue(QueueName="reader")
+    arn = "arn:aws:sqs:us-east-1:123456789012:reader"
+    site.sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=arn)
+    editor, _ = site.user("editor", *sender("sns.news"), service="sns")
+    assert code(editor.publish, TopicArn=topic, Message="x") == "AuthorizationError"
+    site.admin.alter_access(put=[Acl("User:editor", *each) for each in sender("sqs.reader")])
+    editor.publish(TopicArn=topic, Message="x")
+    assert len(site.sqs.receive_message(QueueUrl="reader", MaxNumberOfMessages=10)["Messages"]) == 1
+
+
+def test_a_wrong_withdrawn_or_revoked_key_is_refused(site):
+    def send(client):
+        return code(client.send_message, QueueUrl="guarded", MessageBody="x")
+
+    site.sqs.create_queue(QueueName="guarded")
+    withdrawn, token = site.user("withdrawn", *sender("sqs.guarded"))
+    revoked, other = site.user("revoked", *sender("sqs.guarded"))
+    assert send(withdrawn) is send(revoked) is None
+    assert send(site.client(token, secret=other)) == "SignatureDoesNotMatch"
+    site.admin.alter_access(
+        remove=[k for k in site.admin.describe_access() if other[4:20] in str(k)]
+    )
+    assert send(revoked) == "InvalidClientTokenId"
+    site.file.write_text(site.file.read_text().replace(token, ""))
+    until(lambda: send(withdrawn) == "InvalidClientTokenId", "the file is read")
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("", "give --keys-file FILE or"),
+        ("--no-signatures --listen 0.0.0.0:0", "add --insecure"),
+        ("--no-signatures --ca-file {ca}", "wants a login"),
+        ("--keys-file {ca} --ca-file {ca}", "chmod 600"),
+        ("--keys-file {keys} --ca-file {ca} --listen 127.0.0.1:{port}", "can not listen"),
+        (
+            "--keys-file {keys} --ca-file {ca} --https-cert-file {ca} --https-key-file {keys}",
+            "can not be used",
+        ),
+    ],
+)
+def test_it_does_not_start_and_says_why(site, options, words):
+    given = options.format(ca=site.node.ca_file, keys=site.file, port=site.gateway.address[1])
+    command = [
+        *COMMAND,
+        "gateway",
+        "sqs",
+        "-b",
+        site.node.bootstrap,
+        "--listen",
+        "127.0.0.1:0",
+        *given.split(),
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert done.returncode
+    assert done.stderr.startswith("error: ")
+    assert words in done.stderr

@@ -118,6 +118,8 @@ def _samples(rng: Random, method: str, name: str, topic_id: int) -> list[Any]:
             return [{rng.choice(("put", "put", "remove")): rng.sample(entries, 2)}]
         case "CreateTopic":
             return [{"name": rng.choice((name, "new")), "partition_count": 1, "config": config}]
+        case "GetMetricHistory":
+            return [rng.choice(({}, {"topic": name}, {"group": name}, {"topic_rates": True}))]
         case "Produce":
             entries = [{**place, "request_id": n, "batch": mutated_batch(rng)} for n in range(4)]
             return [{"entries": entries[:2]}, {"entries": entries[2:]}]

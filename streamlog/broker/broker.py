@@ -39,6 +39,7 @@ from streamlog.broker.groups.group_lag import GroupLagReader
 from streamlog.broker.groups.group_service import GroupService
 from streamlog.broker.groups.group_watch import GroupWatch
 from streamlog.broker.metadata import MetadataService
+from streamlog.broker.metric_history import MetricHistory
 from streamlog.broker.offsets import list_offsets
 from streamlog.broker.operations import OperationsService
 from streamlog.broker.partitions import Partitions
@@ -83,6 +84,7 @@ class Broker:
         operations: OperationsService,
         groups: GroupService,
         group_watch: GroupWatch,
+        history: MetricHistory,
         settings: LiveSettings,
         access: AccessService,
         tasks: TaskOwner,
@@ -96,6 +98,7 @@ class Broker:
         self.group_coordinators = groups.routing
         self.group_watch = group_watch
         """To be looked at."""
+        self._history = history
         self._settings = settings
         self._tasks = tasks
         self._metadata = metadata
@@ -118,10 +121,15 @@ class Broker:
             "retention",
         )
         self._tasks.start(
-            run_rounds(self.group_watch.round, lambda: self._settings.now.groups_survey_ms),
+            run_rounds(self._survey_groups, lambda: self._settings.now.groups_survey_ms),
             "lag and alarms of groups",
         )
         self._open = True
+
+    async def _survey_groups(self) -> None:
+        await self.group_watch.round()
+        if (report := self.group_watch.latest) is not None:
+            self._history.surveyed(report.groups, self._settings.now.groups_survey_ms)
 
     async def stop(self) -> None:
         """Take no more calls; streams end with the listener."""
@@ -166,6 +174,9 @@ class Broker:
                     ),
                     "DescribeReplicas": self._unary(
                         admin.DescribeReplicasRequest, self._replicas.describe
+                    ),
+                    "GetMetricHistory": self._unary(
+                        admin.GetMetricHistoryRequest, self._history.get
                     ),
                     "SetNodeCondition": self._unary(
                         admin.SetNodeConditionRequest, self._operations.set_node_condition
@@ -367,6 +378,8 @@ def build_broker(
     fetch = FetchService(
         partitions, racks, ByteBudget(config.fetch_buffer_bytes), counters, appended_bytes, worker
     )
+    history = MetricHistory(metadata, cluster.view, clock)
+    counters.step_of = history.step_of
 
     def rebudget(now: NodeConfig) -> None:
         produce.node_budget.set_limit(now.node_inflight_bytes)
@@ -392,6 +405,7 @@ def build_broker(
             cluster.view,
             clock,
         ),
+        history,
         settings,
         AccessService(cluster, config.authentication, login),
         tasks,

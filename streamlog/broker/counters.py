@@ -8,7 +8,7 @@ removes the others, so that it does not grow with every topic that ever was.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from streamlog.model.histogram import Histogram
 
@@ -29,6 +29,8 @@ class TopicCounters:
     """Offsets that readers moved on by; a control entry counts as one."""
     fetched_bytes: int = 0
     follower_fetched_bytes: int = 0
+    step: list[int] = field(default_factory=lambda: [0] * 4, compare=False)
+    """Records and bytes in, records and bytes out, in the open step of the history."""
 
     def acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
         """Count a batch."""
@@ -38,12 +40,16 @@ class TopicCounters:
             self.produced_batches += 1
             self.produced_records += records
             self.produced_bytes += size_bytes
+            self.step[0] += records
+            self.step[1] += size_bytes
 
     def fetched(self, records: int, size_bytes: int, *, as_follower: bool) -> None:
         """Count a response."""
         self.fetch_responses += 1
         self.fetched_records += records
         self.fetched_bytes += size_bytes
+        self.step[2] += records
+        self.step[3] += size_bytes
         if as_follower:
             self.follower_fetched_bytes += size_bytes
 
@@ -63,12 +69,16 @@ class BrokerCounters:
         """Times that a Produce stream was not read on because of its own bound."""
         self.disk_fetches = 0
         """Reads of history for Fetch streams that had to wait for the disk."""
+        self.step_of: Callable[[int], list[int]] | None = None
+        """Of the history, by topic id."""
 
     def topic(self, topic_id: int) -> TopicCounters:
-        """The counters of a topic that exists."""
+        """The counters of a topic that exists, to be added to at once."""
         counters = self._topics.get(topic_id)
         if counters is None:
             counters = self._topics[topic_id] = TopicCounters()
+        if self.step_of is not None:
+            counters.step = self.step_of(topic_id)
         return counters
 
     def refuse(self, method: str, reason: str) -> None:

@@ -77,6 +77,7 @@ if TYPE_CHECKING:
         GroupRebalance,
         MemberPhase,
     )
+    from streamlog.client.operate.metric_history import Series, TopicRates
     from streamlog.client.operate.operations import (
         NodeCondition,
         PartitionAssignment,
@@ -189,6 +190,7 @@ __all__ = [
     "ScheduledMessage",
     "Security",
     "SequenceBroken",
+    "Series",
     "Split",
     "TlsFailed",
     "TopicDescription",
@@ -196,6 +198,7 @@ __all__ = [
     "TopicListing",
     "TopicNotLoaded",
     "TopicPartition",
+    "TopicRates",
     "TopicUnknown",
     "User",
     "VersionNotSupported",
@@ -210,6 +213,7 @@ _LOADED_LATE: Final = (
     ".operate.access",
     ".operate.admin",
     ".operate.group_views",
+    ".operate.metric_history",
     ".operate.operations",
     ".queues.bindings",
     ".queues.admin",

@@ -503,3 +503,45 @@ class RebalanceResponse(_message.Message):
     ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
     assignments: _containers.RepeatedCompositeFieldContainer[PartitionAssignment]
     def __init__(self, assignments: _Optional[_Iterable[_Union[PartitionAssignment, _Mapping]]] = ...) -> None: ...
+
+class GetMetricHistoryRequest(_message.Message):
+    __slots__ = ("topic", "group", "topic_rates")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_RATES_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    group: str
+    topic_rates: bool
+    def __init__(self, topic: _Optional[str] = ..., group: _Optional[str] = ..., topic_rates: bool = ...) -> None: ...
+
+class MetricSeries(_message.Message):
+    __slots__ = ("name", "values")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    values: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, name: _Optional[str] = ..., values: _Optional[_Iterable[float]] = ...) -> None: ...
+
+class TopicRates(_message.Message):
+    __slots__ = ("topic", "records_in", "bytes_in", "records_out", "bytes_out")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_IN_FIELD_NUMBER: _ClassVar[int]
+    BYTES_IN_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_OUT_FIELD_NUMBER: _ClassVar[int]
+    BYTES_OUT_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    records_in: float
+    bytes_in: float
+    records_out: float
+    bytes_out: float
+    def __init__(self, topic: _Optional[str] = ..., records_in: _Optional[float] = ..., bytes_in: _Optional[float] = ..., records_out: _Optional[float] = ..., bytes_out: _Optional[float] = ...) -> None: ...
+
+class GetMetricHistoryResponse(_message.Message):
+    __slots__ = ("times_ms", "series", "topic_rates")
+    TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    SERIES_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_RATES_FIELD_NUMBER: _ClassVar[int]
+    times_ms: _containers.RepeatedScalarFieldContainer[int]
+    series: _containers.RepeatedCompositeFieldContainer[MetricSeries]
+    topic_rates: _containers.RepeatedCompositeFieldContainer[TopicRates]
+    def __init__(self, times_ms: _Optional[_Iterable[int]] = ..., series: _Optional[_Iterable[_Union[MetricSeries, _Mapping]]] = ..., topic_rates: _Optional[_Iterable[_Union[TopicRates, _Mapping]]] = ...) -> None: ...

@@ -92,6 +92,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "DescribeTopic": (SEE, NAME),
     "DescribeCluster": (DESCRIBE, {}),
     "DescribeReplicas": (DESCRIBE, {}),
+    "GetMetricHistory": (DESCRIBE, {}),
     "ListMoves": (DESCRIBE, {}),
     "SetNodeCondition": (ALTER, {"node_id": 1}),
     "RemoveNode": (ALTER, {"node_id": 1}),

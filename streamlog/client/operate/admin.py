@@ -38,6 +38,7 @@ from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
 from streamlog.client.operate.group_admin import GroupOperations
+from streamlog.client.operate.metric_history import MetricOperations
 from streamlog.client.operate.operations import (
     ClusterOperations,
     NodeCondition,
@@ -264,7 +265,12 @@ class ClusterDescription:
 
 
 class Admin(
-    ClusterOperations, GroupOperations, AccessOperations, QueueOperations, DeadLetterOperations
+    ClusterOperations,
+    GroupOperations,
+    AccessOperations,
+    QueueOperations,
+    DeadLetterOperations,
+    MetricOperations,
 ):
     """Administers topics, consumer groups, access and the cluster; an asynchronous context manager.
 

@@ -141,6 +141,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "DescribeTopic": Rule((_topic(_DESCRIBE, "name"),)),
         "DescribeCluster": _DESCRIBE_CLUSTER,
         "DescribeReplicas": _DESCRIBE_CLUSTER,
+        "GetMetricHistory": _DESCRIBE_CLUSTER,
         "ListMoves": _DESCRIBE_CLUSTER,
         "SetNodeCondition": _ALTER_CLUSTER,
         "RemoveNode": _ALTER_CLUSTER,

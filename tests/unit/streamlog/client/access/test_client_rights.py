@@ -65,6 +65,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "list_moves": ("ListMoves",),
     "list_offsets": ("ListOffsets", [PAIR], "latest"),
     "list_topics": ("ListTopics",),
+    "metric_history": ("GetMetricHistory", "orders"),
     "move_partitions": ("MovePartitions", [PartitionAssignment(*PAIR, (1,))]),
     **{
         f"{verb}_queue": (f"{verb.title()}Queue", "g")
@@ -83,6 +84,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "set_node_condition": ("SetNodeCondition", 1, "active"),
     "set_password": ("AlterAccess", "admin", None),
     "set_replication_factor": ("SetReplicationFactor", "orders", 1),
+    "topic_rates": ("GetMetricHistory",),
     "trim": ("TrimPartitions", {PAIR: 0}),
     "who_am_i": ("WhoAmI",),
 }

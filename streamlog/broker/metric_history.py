@@ -1,0 +1,179 @@
+"""GetMetricHistory: the last hour of this node's traffic, and of the lag of the groups that it
+coordinates. In memory only: it begins anew with the process.
+
+Steps end at multiples of STEP_MS of the cluster's time, so those of all nodes line up. There is no
+timer: a step is closed by the first batch or question after its end, and a step without traffic is not
+stored. So an idle node does nothing for it, and the order of events is the same as without it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from array import array
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from operator import attrgetter
+from typing import Final, Generic, TypeVar
+
+from replication.ports import Clock
+from streamlog.broker.groups.group_watch import GroupTotals
+from streamlog.broker.metadata import MetadataService
+from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.v1 import admin_service_pb2 as pb
+
+STEP_MS: Final = 10_000
+STEPS_MAX: Final = 360
+TOPICS_KEPT_MAX: Final = 2_000
+"""Of a step, the busiest ones; an hour of so many takes 29 MB."""
+TOPICS_AT_ONCE: Final = 1_000
+"""After so many the loop does other work first."""
+TRAFFIC: Final = ("records_in", "bytes_in", "records_out", "bytes_out")
+LAG: Final = ("lag_records", "lag_seconds")
+
+Row = Sequence[float]
+"""A value for each name of TRAFFIC, or of LAG."""
+KeyT = TypeVar("KeyT", int, str)
+
+_IDLE: Final = (0,) * len(TRAFFIC)
+
+
+class _Table(Generic[KeyT]):
+    """Rows by key, in a fifth of the memory of a dict of tuples."""
+
+    def __init__(self, rows: Mapping[KeyT, Row], others: Row | None) -> None:
+        """`others`: the row of every other key; None: that is not known."""
+        self._keys: list[KeyT] = sorted(rows)
+        self._values = array("d", chain.from_iterable(rows[key] for key in self._keys))
+        self._others = others
+
+    def get(self, key: KeyT) -> Row | None:
+        index = bisect_left(self._keys, key)
+        if self._keys[index : index + 1] != [key]:
+            return self._others
+        width = len(self._values) // len(self._keys)
+        return self._values[index * width : (index + 1) * width]
+
+
+@dataclass(frozen=True, slots=True)
+class _Traffic:
+    """Records and bytes of the step that ends at `time_ms`."""
+
+    time_ms: int
+    node: Row
+    topics: _Table[int]
+
+
+@dataclass(frozen=True, slots=True)
+class _Lags:
+    """They hold from `time_ms` until newer ones come, or `until_ms`."""
+
+    time_ms: int
+    until_ms: int
+    groups: _Table[str]
+
+
+class MetricHistory:
+    """Of one node.
+
+    Invariant: `_traffic` and `_lags` are in the order of their times, one for a step at most.
+    """
+
+    def __init__(self, metadata: MetadataService, view: ClusterView, clock: Clock) -> None:
+        self._metadata, self._view, self._clock = metadata, view, clock
+        self._traffic: deque[_Traffic] = deque(maxlen=STEPS_MAX)
+        self._lags: deque[_Lags] = deque(maxlen=STEPS_MAX + 1)
+        self._first_ms = self._time_ms = clock.wall_ms() // STEP_MS * STEP_MS
+        """Where the first step began, and the open one."""
+        self._open: dict[int, list[int]] = {}
+        self._newest: dict[int, list[int]] = {}
+        """By topic id: all of the open step, and all of the one before."""
+
+    def step_of(self, topic_id: int) -> list[int]:
+        """Where a topic's traffic is added now, in the order of TRAFFIC."""
+        self._advance()
+        row = self._open.get(topic_id)
+        if row is None:
+            row = self._open[topic_id] = [*_IDLE]
+        return row
+
+    def surveyed(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
+        """These are the groups that the node coordinates; it looks again after `interval_ms`."""
+        self._advance()
+        if self._lags and self._lags[-1].time_ms == self._time_ms:
+            self._lags.pop()
+        rows = {str(each.group): (each.records, each.lag_ms / 1_000) for each in groups}
+        until_ms = self._time_ms + STEP_MS + 2 * interval_ms
+        self._lags.append(_Lags(self._time_ms, until_ms, _Table(rows, None)))
+
+    def _advance(self) -> None:
+        time_ms = self._clock.wall_ms() // STEP_MS * STEP_MS
+        if time_ms == self._time_ms:
+            return
+        rows, end_ms = self._open, self._time_ms + STEP_MS
+        if rows:
+            node = [sum(column) for column in zip(*rows.values(), strict=True)]
+            self._traffic.append(_Traffic(end_ms, node, _busiest(rows)))
+        self._open, self._newest = {}, rows if end_ms == time_ms else {}
+        self._time_ms, self._first_ms = time_ms, min(self._first_ms, time_ms)
+        for kept in (self._traffic, self._lags):
+            while kept and kept[-1].time_ms > time_ms:  # The time was set back.
+                kept.pop()
+
+    async def get(self, request: pb.GetMetricHistoryRequest) -> pb.GetMetricHistoryResponse:
+        """Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
+        if bool(request.topic) + bool(request.group) + request.topic_rates > 1:
+            why = "give one of topic, group and topic_rates at most"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        self._advance()
+        if request.topic_rates:
+            return await self._topic_rates()
+        end_ms = self._time_ms + STEP_MS
+        times = range(max(self._first_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
+        if request.group:
+            return _response(LAG, {at: self._lag(request.group, at) for at in times})
+        topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
+        rows: dict[int, Row | None] = dict.fromkeys(times, _IDLE)
+        for step in self._traffic:
+            if step.time_ms in rows:
+                row = step.node if topic_id is None else step.topics.get(topic_id)
+                rows[step.time_ms] = None if row is None else _per_second(row)
+        return _response(TRAFFIC, rows)
+
+    def _lag(self, group: str, time_ms: int) -> Row | None:
+        count = bisect_right(self._lags, time_ms, key=attrgetter("time_ms"))
+        if count and time_ms <= (lags := self._lags[count - 1]).until_ms:
+            return lags.groups.get(group)
+        return None
+
+    async def _topic_rates(self) -> pb.GetMetricHistoryResponse:
+        response = pb.GetMetricHistoryResponse()
+        for number, (topic_id, row) in enumerate(self._newest.items(), start=1):
+            if number % TOPICS_AT_ONCE == 0:
+                await asyncio.sleep(0)
+            if (topic := self._view.topic_by_id(topic_id)) is not None:
+                rates = dict(zip(TRAFFIC, _per_second(row), strict=True))
+                response.topic_rates.add(topic=topic.name, **rates)
+        return response
+
+
+def _busiest(rows: Mapping[int, Row]) -> _Table[int]:
+    if len(rows) <= TOPICS_KEPT_MAX:
+        return _Table(rows, _IDLE)
+    ranked = sorted(rows, key=lambda topic_id: sum(rows[topic_id]))
+    return _Table({topic_id: rows[topic_id] for topic_id in ranked[-TOPICS_KEPT_MAX:]}, None)
+
+
+def _per_second(row: Row) -> Row:
+    return [amount * 1_000 / STEP_MS for amount in row]
+
+
+def _response(names: Sequence[str], rows: Mapping[int, Row | None]) -> pb.GetMetricHistoryResponse:
+    known = {time_ms: row for time_ms, row in rows.items() if row is not None}
+    columns = zip(names, zip(*known.values(), strict=True), strict=False)
+    return pb.GetMetricHistoryResponse(
+        times_ms=known, series=[pb.MetricSeries(name=name, values=of) for name, of in columns]
+    )

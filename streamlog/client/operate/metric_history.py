@@ -1,0 +1,111 @@
+"""The last hour of traffic and lag, which each node keeps in memory."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import astuple, dataclass
+from operator import add
+from typing import Final
+
+from streamlog.client.arguments import check_text, topic_name
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import ADMIN_SERVICE
+from streamlog.client.errors import (
+    AuthenticationFailed,
+    ClientError,
+    PermissionDenied,
+    TopicUnknown,
+)
+from streamlog.client.operate.operations import live_nodes
+from streamlog.v1 import admin_service_pb2 as pb
+
+ANSWER_TIMEOUT_MS: Final = 1_000.0
+"""A node that does not answer within so long is left out."""
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """One metric of one node."""
+
+    node_id: int
+    name: str
+    points: tuple[tuple[int, float], ...]
+    """(Unix milliseconds, value), oldest first. Times are multiples of 10,000 on all nodes; one at
+    which the node knew no value is left out."""
+
+
+@dataclass(frozen=True, slots=True)
+class TopicRates:
+    """Per second, of all nodes together; bytes as they are stored, compressed."""
+
+    records_in: float = 0.0
+    bytes_in: float = 0.0
+    records_out: float = 0.0
+    bytes_out: float = 0.0
+
+
+class MetricOperations:
+    """The part of `Admin` that reads metrics. All live nodes are asked at once; one that does not
+    answer within a second, or whose version does not know the call, is left out."""
+
+    _metadata: ClusterMetadata
+
+    async def metric_history(
+        self, topic: str | None = None, group: str | None = None
+    ) -> list[Series]:
+        """The last hour in steps of 10 s, by node.
+
+        "records_in", "bytes_in", "records_out" and "bytes_out" per second: of all topics, or of
+        `topic`. With `group`: its "lag_records" and "lag_seconds", from each node that was its
+        coordinator; where two have a point of the same time, take the larger one.
+        """
+        if topic is not None and group is not None:
+            raise ValueError("give a topic or a group, not both")
+        request = pb.GetMetricHistoryRequest(topic="" if topic is None else topic_name(topic))
+        if group is not None:
+            check_text(group=group)
+            if not group:
+                raise ValueError("group is empty; give its name, or None")
+            request.group = group
+        return [
+            Series(node_id, series.name, tuple(zip(answer.times_ms, series.values, strict=True)))
+            for node_id, answer in sorted((await self._histories(request)).items())
+            for series in answer.series
+        ]
+
+    async def topic_rates(self) -> dict[str, TopicRates]:
+        """The newest step of 10 s, by topic; one without traffic is left out."""
+        rates: dict[str, TopicRates] = {}
+        answers = await self._histories(pb.GetMetricHistoryRequest(topic_rates=True))
+        for answer in answers.values():
+            for of in answer.topic_rates:
+                row = (of.records_in, of.bytes_in, of.records_out, of.bytes_out)
+                known = rates.get(of.topic)
+                rates[of.topic] = TopicRates(*(map(add, row, astuple(known)) if known else row))
+        return rates
+
+    async def _histories(
+        self, request: pb.GetMetricHistoryRequest
+    ) -> dict[int, pb.GetMetricHistoryResponse]:
+        """By node. A refusal is raised if no node answers."""
+        answers: dict[int, pb.GetMetricHistoryResponse] = {}
+        refusals: list[ClientError] = []
+
+        async def ask(address: str, node_id: int) -> None:
+            try:
+                async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # a login included
+                    answers[node_id] = await self._metadata.connections.to(address).unary(
+                        f"{ADMIN_SERVICE}GetMetricHistory",
+                        request,
+                        pb.GetMetricHistoryResponse,
+                        ANSWER_TIMEOUT_MS,
+                    )
+            except (AuthenticationFailed, PermissionDenied, TopicUnknown) as refusal:
+                refusals.append(refusal)
+            except (ClientError, TimeoutError):
+                pass
+
+        await asyncio.gather(*(ask(*node) for node in (await live_nodes(self._metadata)).items()))
+        if refusals and not answers:
+            raise refusals[0]
+        return answers

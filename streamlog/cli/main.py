@@ -44,6 +44,7 @@ COMMANDS: Final = {
     "partition": "operators.commands:PARTITION",
     "node": "operators.commands:NODE",
     "cluster": "operators.commands:CLUSTER",
+    "doctor": "doctor.commands:DOCTOR",
     "user": "access.users:COMMANDS",
     "key": "access.keys:COMMANDS",
     "role": "access.roles:COMMANDS",

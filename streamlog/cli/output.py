@@ -19,6 +19,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
+# The doctor shares these; commands take all their wording from here.
+from streamlog.model.text import counted as counted  # noqa: PLC0414
+from streamlog.model.text import duration_text as duration_text  # noqa: PLC0414
+from streamlog.model.text import size_text as size_text  # noqa: PLC0414
+
 PARTITIONS_NAMED_MAX: Final = 8
 """Of one topic, in one cell."""
 
@@ -113,38 +118,6 @@ def printable(text: str | bytes, kept: str = "") -> str:
     """What others wrote, with escapes for all that a terminal might act on, but for `kept`."""
     decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
     return "".join(c if c.isprintable() or c in kept else ascii(c)[1:-1] for c in decoded)
-
-
-def counted(number: int, noun: str) -> str:
-    """Of a regular noun: 1 record, 3 records."""
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
-
-
-def size_text(size_bytes: float) -> str:
-    """Bytes for people, with three significant digits: "1.50 MiB"."""
-    size = float(size_bytes)
-    for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
-        if size < 1_000 or unit == "TiB":
-            break
-        size /= 1_024
-    digits = 0 if unit == "B" or size >= 100 else 1 if size >= 10 else 2
-    return f"{size:.{digits}f} {unit}"
-
-
-def duration_text(duration_ms: float) -> str:
-    """How long something lasts, for people: 0, 850 ms, 12.3 s, 4.0 min, 2.5 h, 3.1 d."""
-    if duration_ms == 0:
-        return "0"
-    if duration_ms < 1_000:
-        return f"{duration_ms:.0f} ms"
-    for limit_ms, unit_ms, unit in (
-        (60_000, 1_000, "s"),
-        (3_600_000, 60_000, "min"),
-        (172_800_000, 3_600_000, "h"),
-    ):
-        if duration_ms < limit_ms:
-            return f"{duration_ms / unit_ms:.1f} {unit}"
-    return f"{duration_ms / 86_400_000:.1f} d"
 
 
 def time_text(unix_ms: int) -> str:

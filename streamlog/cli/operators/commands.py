@@ -6,6 +6,7 @@ from streamlog.cli.command import Command, Group
 from streamlog.cli.operators import cluster, controllers, moves, nodes, recovery
 from streamlog.cli.operators.replace import replace
 from streamlog.cli.operators.restart_check import restart_check
+from streamlog.cli.operators.status import status
 
 PARTITION = Group(
     "partition",
@@ -81,7 +82,7 @@ CLUSTER = Group(
     "The cluster: status, nodes, partitions, balance, controllers.",
     Command(
         "status",
-        cluster.status,
+        status,
         "streamlog cluster status",
         "streamlog cluster status -b 10.0.0.1:9092,10.0.0.2:9092 -o json",
     ),

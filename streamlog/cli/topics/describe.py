@@ -8,10 +8,11 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.operators.cluster import partition_row
-from streamlog.cli.operators.replicas import by_partition, in_sync, replicas_of, size_of
+from streamlog.cli.operators.replicas import replicas_of, size_of
 from streamlog.cli.output import Cell, Output, OutputOption, counted, say, show, size_text, table
 from streamlog.cli.places import bounds_of
 from streamlog.cli.records.positions import TIMES, parse_time
+from streamlog.doctor.replicas import by_partition, in_sync
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 

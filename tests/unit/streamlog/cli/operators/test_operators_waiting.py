@@ -19,7 +19,6 @@ from streamlog.cli.operators.arrivals import (
 )
 from streamlog.cli.operators.controllers import Voting
 from streamlog.cli.operators.nodes import check_stop
-from streamlog.cli.operators.replicas import LAG_MAX
 from streamlog.cli.operators.restart_check import risks
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.client import (
@@ -36,6 +35,7 @@ from streamlog.client import (
     TopicDescription,
     TopicUnknown,
 )
+from streamlog.doctor.replicas import LAG_MAX
 
 
 @pytest.fixture(autouse=True)

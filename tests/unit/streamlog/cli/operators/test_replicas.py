@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from streamlog.cli.operators.replicas import LAG_MAX, in_sync, lost_lines, totals_of
+from streamlog.cli.operators.replicas import totals_of
 from streamlog.client import ReplicaDescription, TopicListing
+from streamlog.doctor.replicas import LAG_MAX, in_sync
 
 
 def replica(
@@ -28,9 +29,6 @@ def test_a_lost_replica_is_no_help() -> None:
     """However much of the log it has."""
     sound, lost = replica(1, 0, 9, 9), replace(replica(3, 0, 9, 9), lost=True)
     assert in_sync([sound, lost]) == [1]
-    (line,) = lost_lines([sound, lost])
-    assert line.startswith("node 3 has 1 lost replica")
-    assert "t/0" in line
 
 
 def test_sums() -> None:

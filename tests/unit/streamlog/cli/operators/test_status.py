@@ -1,15 +1,15 @@
-"""What `cluster status` says of damage."""
+"""What `cluster status` says of damage and of certificates."""
 
 from __future__ import annotations
 
 import json
+import time
 from typing import cast
 
 import pytest
 import typer
 
-from streamlog.cli.operators import cluster as commands
-from streamlog.cli.operators import open_damage
+from streamlog.cli.operators import status as commands
 from streamlog.cli.output import Output
 from streamlog.client import (
     Admin,
@@ -19,9 +19,11 @@ from streamlog.client import (
     NodeDamage,
     NodeDescription,
     NodeProblem,
+    NodeReplicas,
     ReplicaDescription,
     TopicListing,
 )
+from streamlog.model.node_security import NodeSecurity
 
 RANGES = (
     DamagedRange(2, "", 0, 0, 70, of_snapshot=True),
@@ -57,13 +59,14 @@ class Nodes:
     async def list_topics(self) -> list[TopicListing]:
         return [TopicListing("rides", 1, 2, 3)]
 
-    async def describe_replicas(self, topic: str) -> list[ReplicaDescription]:
-        """Of one partition two replicas have all, and the other one has a replica less."""
-        assert topic == ""
-        return [
+    async def describe_node(self, address: str) -> NodeReplicas:
+        """One partition has a replica less than it shall."""
+        node = int(address[1:])
+        replicas = tuple(
             ReplicaDescription(node, "rides", number, "follower", 5, 25, 25, 1_024, 1)
-            for number, node in ((0, 1), (0, 2), (0, 3), (1, 1), (1, 2))
-        ]
+            for number in range(1 if node == 3 else 2)
+        )
+        return NodeReplicas(node, 1 << 40, replicas)
 
     async def describe_damage(self, address: str) -> NodeDamage:
         answer = self.answers[address]
@@ -90,12 +93,12 @@ async def test_damage_that_is_not_repaired_is_shown_and_is_not_all_well(
     """By node and partition for people, by range for programs."""
     code, text = await status(Nodes(), Output.TABLE, capsys)
     assert code == 1
-    assert text.endswith(
+    assert (
         "2 topics, 19 partitions, 0 without a leader\n"
         "up to 40 records, 5.00 KiB on disk, 1 partition under-replicated\n"
-        "node 2 has 4 damaged ranges not repaired yet, of the metadata, rides/0, rides/4; if that"
-        " lasts, event repair_postponed in its log says why\n"
-    )
+        "node 2 has 4 damaged ranges not repaired yet, of the metadata, rides/0, rides/4\n"
+    ) in text
+    assert text.endswith("what to do: streamlog doctor\n")
     code, text = await status(Nodes(), Output.JSON, capsys)
     assert code == 1
     told = json.loads(text)
@@ -130,7 +133,7 @@ async def test_without_damage_all_is_well(
     sound = Nodes(n2=NodeDamage(2, 0, ()))
     code, text = await status(sound, Output.TABLE, capsys)
     assert code == 0
-    assert text.endswith("under-replicated\n")
+    assert "damaged" not in text
     code, text = await status(sound, Output.JSON, capsys)
     assert (code, json.loads(text)["damage"]) == (0, [])
 
@@ -141,7 +144,7 @@ async def test_what_else_is_wrong_with_a_node_is_shown(capsys):
     ailing = Nodes(n2=NodeDamage(2, 0, (), (full,)))
     code, text = await status(ailing, Output.TABLE, capsys)
     assert code == 1
-    assert text.endswith("under-replicated\nnode 2: the disk is full: make room\n")
+    assert "under-replicated\nnode 2: the disk is full: make room\n" in text
     code, text = await status(ailing, Output.JSON, capsys)
     assert code == 1
     assert json.loads(text)["problems"] == [
@@ -156,23 +159,21 @@ async def test_a_live_node_that_does_not_answer_may_have_some(
     silent = Nodes(n2=None)
     code, text = await status(silent, Output.TABLE, capsys)
     assert code == 1
-    assert text.endswith("node 2 does not answer: what is wrong with it is not known\n")
+    assert "node 2 does not answer: what is wrong with it is not known\n" in text
     code, text = await status(silent, Output.JSON, capsys)
     assert code == 1
     assert [node["damaged_ranges"] for node in json.loads(text)["nodes"]] == [0, None, 0]
     silent.live[1] = False
     code, text = await status(silent, Output.TABLE, capsys)
     assert code == 1
-    assert text.endswith("under-replicated\n")
+    assert "node 2 (n2) is down" in text
+    assert "does not answer" not in text
 
 
-def test_of_many_partitions_some_are_named() -> None:
-    """A line stays a line; more ranges than a node names are counted."""
-    ranges = tuple(DamagedRange(2, "rides", n, 0, 9, of_snapshot=False) for n in range(6))
-    (line,) = open_damage.lines({2: NodeDamage(2, 2_000, ranges)})
-    assert line.startswith(
-        "node 2 has 2000 damaged ranges not repaired yet, of rides/0, rides/1, rides/2, rides/3,"
-        " rides/4, ...; if"
-    )
-    one = open_damage.lines({2: NodeDamage(2, 1, ranges[:1])})
-    assert one[0].startswith("node 2 has 1 damaged range not repaired yet, of rides/0; if")
+async def test_a_certificate_that_is_due_is_warned_of_and_all_is_well(capsys):
+    expiry_ms = int(time.time() + 3 * 86_400) * 1_000
+    due = NodeSecurity("required", "required", {"clients": "grpc-tls"}, expiry_ms, renewal_due=True)
+    await commands.status(Nodes(n2=NodeDamage(2, 0, (), security=due)), Output.TABLE)
+    text, errors = capsys.readouterr()
+    assert "2     required  clients=grpc-tls  required" in text
+    assert errors.startswith("warning: a certificate of node 2 expires in 3.0 d: streamlog certs")

@@ -1,16 +1,13 @@
-"""What `cluster status` says of TLS and logins: how each node stands, and what to do next.
-
-The steps are those of docs/securing-a-cluster.md. None of this changes the exit code.
-"""
+"""How far a cluster is with TLS and logins, by the steps of docs/securing-a-cluster.md."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import Final
 
-from streamlog.cli.operators.arrivals import listed
-from streamlog.cli.output import table, time_text
+from streamlog.doctor.facts import Facts
+from streamlog.doctor.finding import nodes_named
 from streamlog.model import cluster_version
 from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS, GRPC_TLS
@@ -49,6 +46,13 @@ class Protection:
     nodes: Mapping[int, NodeSecurity | None]
     """All of them; None: it is down, silent, or of a release that does not tell."""
 
+    @classmethod
+    def of(cls, facts: Facts) -> Protection:
+        """As the nodes told it."""
+        told = {each.node_id: each.security for each in facts.answers}
+        version = facts.cluster.cluster_version if facts.cluster else 0
+        return cls(version, {node.node_id: told.get(node.node_id) for node in facts.nodes})
+
     @property
     def is_open(self) -> bool | None:
         """Some node lets strangers in; None: one that did not tell may."""
@@ -62,50 +66,11 @@ class Protection:
         for is_before, step in _STEPS:
             if behind := self._where(is_before):
                 if self._silent:  # it may be a step behind, and would be cut off
-                    return f"have {_named(self._silent)} run and answer, with this release"
+                    return f"have {nodes_named(self._silent)} run and answer, with this release"
                 if self.version < cluster_version.ACCESS:
                     return "streamlog cluster raise-version"
-                return step.format(_named(behind) + (", one at a time," if behind[1:] else ""))
+                return step.format(nodes_named(behind) + (", one at a time," if behind[1:] else ""))
         return None
-
-    def lines(self) -> list[str]:
-        """A table, once any node has a certificate or logins."""
-        rows = [
-            {
-                "node": node_id,
-                "peer_tls": node.peer_tls,
-                "listeners": ["=".join(each) for each in sorted(node.listeners.items())],
-                "authentication": node.authentication,
-                "certificate_expires_at_ms": node.certificate_expires_at_ms or None,
-            }
-            for node_id, node in self.nodes.items()
-            if node is not None
-        ]
-        begun = any(
-            row["certificate_expires_at_ms"] or row["authentication"] != "off" for row in rows
-        )
-        return [table(rows)] if begun else []
-
-    def warnings(self) -> list[str]:
-        """For standard error."""
-        found = [
-            f"warning: a certificate of node {node_id} is valid until"
-            f" {time_text(node.certificate_expires_at_ms)} only: streamlog certs renew"
-            for node_id, node in self.nodes.items()
-            if node is not None and node.renewal_due
-        ]
-        if self.is_open:
-            found.append(
-                "warning: the cluster is open: whoever reaches it may read and change everything"
-            )
-        if self.next_step:
-            found.append(f"next step to close it: {self.next_step}")
-        return found
-
-    def as_json(self) -> dict[str, Any]:
-        """All of it."""
-        told = [{"node": n, **asdict(node)} for n, node in self.nodes.items() if node is not None]
-        return {"open": self.is_open, "next_step": self.next_step, "nodes": told}
 
     @property
     def _silent(self) -> list[int]:
@@ -113,7 +78,3 @@ class Protection:
 
     def _where(self, holds: Callable[[NodeSecurity], bool]) -> list[int]:
         return [n for n, node in self.nodes.items() if node is not None and holds(node)]
-
-
-def _named(node_ids: list[int]) -> str:
-    return f"{'nodes' if node_ids[1:] else 'node'} {listed(node_ids)}"

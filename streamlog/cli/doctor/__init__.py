@@ -1,0 +1,1 @@
+"""`streamlog doctor` and `streamlog debug bundle`."""

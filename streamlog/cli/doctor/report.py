@@ -1,0 +1,92 @@
+"""`streamlog doctor`: the findings of `streamlog.doctor`, for a terminal or a script."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+import textwrap
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import asdict, replace
+from typing import Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.failure import EXIT_FAILED
+from streamlog.cli.output import Output, OutputOption, printable, show_json
+from streamlog.cli.progress import StatusLine
+from streamlog.cli.remote import run
+from streamlog.cli.target import BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, Target
+from streamlog.doctor import Finding, Severity, diagnose
+
+WIDTH_MAX: Final = 110
+_COLORS: Final = {Severity.CRITICAL: "red", Severity.WARNING: "yellow", Severity.NOTICE: "cyan"}
+_INDENT: Final = " " * 10
+
+
+def doctor(
+    context: typer.Context,
+    target: Target,
+    fail_on: Annotated[
+        Severity, typer.Option(help="A finding this bad, or worse, makes the exit code 1.")
+    ] = Severity.WARNING,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Say what is wrong, why it matters, and how to mend it.
+
+    Looks at nodes, partitions, certificates, consumer groups and queues, and prints the worst first.
+    It changes nothing. A cluster that does not answer is a finding, too.
+
+    Exit code 0: nothing was found, or only notices; 1: something is critical, or a warning.
+    """
+    from streamlog.client import Client
+
+    async def look() -> list[Finding]:
+        async with Client(**target.connection()) as client:
+            return await diagnose(client)
+
+    with StatusLine() as status:
+        status.show(f"looking at {target.bootstrap} ...")
+        findings = run(look(), target, reach=False)
+    # A command that is copied must go to this cluster, not to the default one.
+    variables = "".join(
+        f"{variable}={shlex.quote(context.params[option])} "
+        for option, variable in (("bootstrap", BOOTSTRAP_VARIABLE), ("profile", PROFILE_VARIABLE))
+        if context.params[option]
+    )
+    findings = [replace(f, command=f.command and variables + f.command) for f in findings]
+    if output is Output.JSON:
+        show_json([asdict(each) for each in findings])
+    else:
+        columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else WIDTH_MAX
+        where = f"{target.bootstrap} (from {target.source})"
+        typer.echo(report(findings, where, min(columns, WIDTH_MAX), colored=True))
+    if any(each.severity.is_at_least(fail_on) for each in findings):
+        raise typer.Exit(EXIT_FAILED)
+
+
+def report(findings: Sequence[Finding], where: str, width: int, *, colored: bool) -> str:
+    """A paragraph for each finding, and their numbers. Commands stay in one line, to be copied."""
+    wrapper = textwrap.TextWrapper(
+        max(width - len(_INDENT), 30), break_long_words=False, break_on_hyphens=False
+    )
+
+    def line(label: str, lines: list[str], **style: Any) -> str:
+        head = label.ljust(len(_INDENT))
+        return (typer.style(head, **style) if colored else head) + f"\n{_INDENT}".join(lines)
+
+    paragraphs = []
+    for each in findings:
+        problem = wrapper.wrap(printable(f"{each.problem} [{each.check}]"))
+        lines = [
+            line(each.severity.upper(), problem, fg=_COLORS[each.severity], bold=True),
+            line("  why", wrapper.wrap(each.impact), dim=True),
+            line("  do", wrapper.wrap(printable(each.remedy)), dim=True),
+        ]
+        if each.command:
+            lines.append(line("  run", [printable(each.command)], dim=True))
+        paragraphs.append("\n".join(lines))
+    counts = Counter(each.severity for each in findings)
+    summary = ", ".join(f"{severity}: {count}" for severity, count in counts.items())
+    return "\n\n".join([*paragraphs, printable(f"{summary or 'nothing is wrong'} at {where}")])

@@ -1,0 +1,151 @@
+"""`streamlog cluster status`: an overview, with what the doctor finds in nodes and partitions."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any, Final
+
+import typer
+
+from streamlog.cli.failure import EXIT_FAILED
+from streamlog.cli.operators.cluster import node_rows
+from streamlog.cli.operators.replicas import totals_of
+from streamlog.cli.output import Output, OutputOption, counted, say, table
+from streamlog.doctor import Severity
+from streamlog.doctor.checks import judge
+from streamlog.doctor.protection import Protection
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+    from streamlog.doctor.facts import Facts
+
+NODE_COLUMNS: Final = ["node", "address", "rack", "live", "condition", "role"]
+FAILING_CHECKS: Final = (
+    "partitions_without_leader",
+    "disk_full",
+    "data_damaged",
+    "node_down",
+    "node_silent",
+    "node_problem",
+    "replicas_lost",
+    "clock_wrong",
+)
+"""Their findings make the exit code 1. Scripts rely on it, so new checks are not added."""
+SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluster_open")
+"""Their findings go to standard error."""
+
+
+async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+    """Show nodes, who leads, and what is wrong.
+
+    Offsets are counted as records, so that there are at most so many: control batches take some.
+    A partition is under-replicated while a replica of it is down or far behind. 'streamlog doctor'
+    also looks at groups and queues, and says what to do.
+
+    Exit code 0: all is well; 1: a node is down or does not answer, a partition has no leader,
+    something that a node stores is damaged, or lost, and not repaired or replaced yet, or something
+    else is wrong with a node, a full disk say. An open cluster and a certificate that expires soon
+    are warned of, and do not change the exit code.
+    """
+    from streamlog.doctor.survey import Survey
+
+    cluster = await admin.describe_cluster()
+    moving = len(await admin.list_moves(progress=False))
+    facts = await Survey(admin, time.time_ns() // 1_000_000).nodes(cluster)
+    findings, protection = judge(facts), Protection.of(facts)
+    totals = totals_of(facts.topics, facts.replicas) if facts.replicas or not facts.topics else None
+    rows = node_rows(cluster)
+    for row in rows:
+        told = facts.health.get(row["node"])
+        row["damaged_ranges"] = None if told is None else told.range_count
+    lines = [
+        f"cluster {cluster.cluster_id}",
+        table(rows, NODE_COLUMNS),
+        f"{counted(cluster.topic_count, 'topic')}, {counted(cluster.partition_count, 'partition')},"
+        f" {cluster.leaderless_partition_count} without a leader"
+        + (f", {moving} moving" if moving else ""),
+        *([] if totals is None else [str(totals)]),
+        *_security_table(protection),
+    ]
+    others = [each for each in findings if each.check not in SECURITY_CHECKS]
+    for each in others:
+        hint = f": {each.command}" if each.severity is Severity.NOTICE else ""
+        lines.append(each.problem + hint)
+    if any(each.severity is not Severity.NOTICE for each in others):
+        lines.append("what to do: streamlog doctor")
+    say(
+        "\n".join(lines),
+        {
+            "cluster_id": cluster.cluster_id,
+            "cluster_version": cluster.cluster_version,
+            "newest_cluster_version": cluster.newest_cluster_version,
+            "nodes": rows,
+            "metadata_leader": cluster.metadata_leader_node_id or None,
+            "topics": cluster.topic_count,
+            "partitions": cluster.partition_count,
+            "leaderless_partitions": cluster.leaderless_partition_count,
+            "under_replicated_partitions": totals and totals.under_replicated,
+            "records_at_most": totals and totals.records_at_most,
+            "size_bytes": totals and totals.size_bytes,
+            "moving_partitions": moving,
+            **_health_json(facts),
+            "lost_replicas": sum(replica.lost for replica in facts.replicas),
+            "security": _security_json(protection),
+        },
+        output,
+    )
+    if output is Output.TABLE:
+        for each in findings:
+            if each.check in SECURITY_CHECKS:
+                typer.echo(
+                    f"warning: {each.problem}" + (each.command and f": {each.command}"), err=True
+                )
+        if protection.next_step:
+            typer.echo(f"next step to close it: {protection.next_step}", err=True)
+    if any(each.check in FAILING_CHECKS for each in findings):
+        raise typer.Exit(EXIT_FAILED)
+
+
+def _health_json(facts: Facts) -> dict[str, list[dict[str, Any]]]:
+    return {
+        "damage": [
+            {
+                "node": each.node_id,
+                "topic": each.topic or None,
+                "partition": each.partition if each.topic else None,
+                "start": each.start_offset,
+                "end": each.end_offset,
+                "of_snapshot": each.of_snapshot,
+            }
+            for node in facts.answers
+            for each in node.ranges
+        ],
+        "problems": [
+            {"node": each.node_id, "problem": each.name, "detail": each.detail}
+            for node in facts.answers
+            for each in node.problems
+        ],
+    }
+
+
+def _security_table(protection: Protection) -> list[str]:
+    """Once any node has a certificate or logins."""
+    rows = [
+        {
+            "node": node_id,
+            "peer_tls": node.peer_tls,
+            "listeners": ["=".join(each) for each in sorted(node.listeners.items())],
+            "authentication": node.authentication,
+            "certificate_expires_at_ms": node.certificate_expires_at_ms or None,
+        }
+        for node_id, node in protection.nodes.items()
+        if node is not None
+    ]
+    begun = any(row["certificate_expires_at_ms"] or row["authentication"] != "off" for row in rows)
+    return [table(rows)] if begun else []
+
+
+def _security_json(protection: Protection) -> dict[str, Any]:
+    told = [{"node": n, **asdict(node)} for n, node in protection.nodes.items() if node is not None]
+    return {"open": protection.is_open, "next_step": protection.next_step, "nodes": told}

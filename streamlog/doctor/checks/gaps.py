@@ -1,0 +1,62 @@
+"""Checks that tell what the doctor could not see."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from streamlog.doctor.facts import CLUSTER, Cause, Facts
+from streamlog.doctor.finding import Symptom, command, first_of
+from streamlog.model.access.entries import USER
+
+
+def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
+    """No node describes the cluster."""
+    for gap in facts.gaps:
+        if (gap.subject, gap.cause) == (CLUSTER, Cause.FAILURE):
+            yield Symptom(
+                f"no node answers ({gap.detail})",
+                "Check the addresses and TLS settings, and that the nodes run. A node that has just"
+                " started answers once a majority of the controllers runs; its /readyz and its log"
+                " say what it waits for.",
+            )
+
+
+def login_refused(facts: Facts) -> Iterator[Symptom]:
+    """The credentials are missing, wrong, expired or revoked."""
+    if refused := [gap for gap in facts.gaps if gap.cause is Cause.LOGIN]:
+        yield Symptom(
+            f"the cluster wants a valid login ({refused[0].detail})",
+            "Give --user and --password-file, or --token-file, or a profile that has them.",
+        )
+
+
+def not_permitted(facts: Facts) -> Iterator[Symptom]:
+    """The user may not see everything."""
+    if denied := [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]:
+        user = facts.principal.removeprefix(USER)
+        yield Symptom(
+            f"not checked for lack of rights: {first_of(gap.subject for gap in denied)}"
+            f" ({denied[0].detail})",
+            "An administrator can let this user describe the cluster, all topics and all groups."
+            " Counting dead letters also takes the right to read their topic.",
+            command("acl allow --cluster", user, operation="describe", topic="*", group="*")
+            if user
+            else "",
+        )
+
+
+def not_checked(facts: Facts) -> Iterator[Symptom]:
+    """Questions failed; those to a silent node have a finding of their own."""
+    silent = {node.address for node in facts.nodes if facts.health.get(node.node_id) is None}
+    if failed := [
+        gap
+        for gap in facts.gaps
+        if gap.cause is Cause.FAILURE
+        and gap.subject != CLUSTER
+        and gap.subject.split()[-1] not in silent
+    ]:
+        subjects = first_of(dict.fromkeys(gap.subject for gap in failed))
+        yield Symptom(
+            f"not checked: {subjects} ({failed[0].detail})",
+            "Mend what else was found, and look again.",
+        )

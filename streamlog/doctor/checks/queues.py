@@ -1,0 +1,61 @@
+"""Checks of queues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from streamlog.doctor.facts import DEAD_LETTERS_MAX, Facts
+from streamlog.doctor.finding import Symptom, command
+from streamlog.model.text import counted, duration_text
+
+UNATTENDED_MS: Final = 300_000
+"""So long a message has been ready, and no worker asks."""
+
+
+def queue_problem(facts: Facts) -> Iterator[Symptom]:
+    """What its coordinator reports."""
+    for queue in facts.queues:
+        if queue.problems:
+            yield Symptom(
+                f"queue {queue.name}: {queue.problems[0]}",
+                "Create or mend the topic, or give the queue another with streamlog queue alter.",
+                command("queue describe", queue.name),
+            )
+
+
+def queue_paused(facts: Facts) -> Iterator[Symptom]:
+    """By its setting, or by its breaker."""
+    for queue in facts.queues:
+        if queue.paused:
+            yield Symptom(
+                f"queue {queue.name} is paused {queue.paused}",
+                "When its workers can handle messages again, let it go on.",
+                command("queue alter", queue.name, unset="paused"),
+            )
+
+
+def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
+    """Messages are ready, and nobody has or asks for any."""
+    for queue in sorted(facts.queues, key=lambda each: -each.oldest_age_ms):
+        attended = queue.leased or queue.delayed or queue.waiting_receivers
+        if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
+            yield Symptom(
+                f"queue {queue.name} has no workers, and {counted(queue.ready, 'message')} ready,"
+                f" the oldest from {duration_text(queue.oldest_age_ms)} ago",
+                "Start its workers. If nobody needs the queue any more, delete it.",
+                command("queue delete", queue.name),
+            )
+
+
+def dead_letters(facts: Facts) -> Iterator[Symptom]:
+    """Some were neither redriven nor purged."""
+    for name, count in sorted(facts.dead_letters.items(), key=lambda each: -each[1]):
+        if count:
+            at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
+            yield Symptom(
+                f"queue {name} has {at_least}{counted(count, 'dead letter')}",
+                f"See why they failed ({command('queue dlq list', name)}), mend that, and redrive"
+                " them; or give them up with streamlog queue dlq purge.",
+                command("queue dlq redrive", name),
+            )

@@ -1,0 +1,68 @@
+"""Real nodes in virtual time, the doctor, and an operator who types what it proposes."""
+
+from __future__ import annotations
+
+import random
+import shlex
+from unittest import mock
+
+from typer.testing import CliRunner
+
+from jepsen_like.sim.clients.client_adapter import client_environment
+from jepsen_like.sim.ports.clock import SimClock
+from streamlog.cli import main, remote
+from streamlog.cli.target import Target
+from streamlog.client import Client
+from streamlog.doctor import Finding, diagnose
+from tests.fakes.node_world import NodeWorld
+
+
+class DoctorWorld(NodeWorld):
+    """With the topic `orders`: one partition, on all nodes."""
+
+    def __init__(self, nodes=3, **settings):
+        super().__init__(nodes=nodes, **settings)
+        environment = client_environment(self.network, SimClock(self.loop), random.Random(1))
+        self.connection = {"bootstrap": self.cluster.addresses, "environment": environment}
+        self.client = Client(**self.connection)
+        self.admin = self.client.admin()
+        self.complete(self.admin.create_topic("orders", partitions=1, replication_factor=nodes))
+        self.run(1)
+
+    def write(self, count=1, topic="orders", value=b"x", **options) -> list[int]:
+        """Returns the offsets."""
+
+        async def work():
+            async with self.client.producer(delivery_timeout_ms=15_000) as producer:
+                return [(await producer.send(topic, value, **options)).offset for _ in range(count)]
+
+        return self.complete(work())
+
+    def findings(self) -> list[Finding]:
+        return self.complete(diagnose(self.client))
+
+    def finds(self, *checks: str) -> list[Finding]:
+        """Wait until the doctor finds just these, in this order."""
+        for _ in range(60):
+            found = self.findings()
+            if tuple(each.check for each in found) == checks:
+                return found
+            self.run(1)
+        raise AssertionError(f"wanted {checks}, found {[each.problem for each in found]}")
+
+    def type(self, line: str, exit_code: int = 0) -> str:
+        """Run a command line against these nodes; what it printed."""
+        program, *words = shlex.split(line)
+        assert program == "streamlog"
+        with (
+            mock.patch.object(remote, "_run", lambda work, *_: self.complete(work)),
+            mock.patch.object(remote, "_reach", mock.AsyncMock()),
+            mock.patch.object(Target, "connection", return_value=self.connection),
+        ):
+            done = CliRunner().invoke(main.build(words[:1]), words, catch_exceptions=False)
+        assert done.exit_code == exit_code, done.output
+        return done.output
+
+    def dispose(self) -> None:
+        self.complete(self.client.close(0))
+        super().dispose()

@@ -8,6 +8,7 @@ import sys
 import typer
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.output import echo
 
 
 async def confirm(question: str, *, yes: bool) -> None:
@@ -29,7 +30,7 @@ async def confirm(question: str, *, yes: bool) -> None:
 async def answer_to(question: str) -> str:
     """The line that is typed at the terminal; connections are served meanwhile, and Ctrl-C ends it."""
     # On standard error: standard output may be JSON for a program.
-    typer.echo(f"{question} ", err=True, nl=False)
+    echo(f"{question} ", err=True, nl=False)
     loop, typed = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(sys.stdin, typed.set)
     try:

@@ -24,6 +24,7 @@ from streamlog.cli.failure import (
     abandon_output,
     have_streams,
 )
+from streamlog.cli.output import echo
 from streamlog.model.version import SOFTWARE
 
 COMMANDS: Final = {
@@ -113,7 +114,7 @@ def main() -> None:
         code = build(named or COMMANDS)(prog_name="streamlog", standalone_mode=False)
         output.flush()
     except CommandFailed as failure:
-        typer.echo(f"error: {failure.message}", err=True)
+        echo(f"error: {failure.message}", err=True)
         code = failure.exit_code
     except USAGE_ERROR as error:
         code = _wrong_usage(error)
@@ -128,7 +129,7 @@ def main() -> None:
     except BrokenPipeError:
         code = EXIT_CLOSED_PIPE
     except OSError as error:  # the disk that the output goes to is full, for one
-        typer.echo(f"error: {error}", err=True)
+        echo(f"error: {error}", err=True)
         code = EXIT_FAILED
     try:
         output.flush()
@@ -154,7 +155,7 @@ def _wrong_usage(error: BaseException) -> int:
     message = message.replace(": Value error, ", ": ", 1)  # what some versions of typer put there
     if command.endswith(" outbox") and "extra argument" in message:  # It may be a password.
         message = "extra arguments; give the DSN as one value: --dsn 'host=db dbname=shop'"
-    typer.echo(f"error: {message}; see '{command} --help'", err=True)
+    echo(f"error: {message}; see '{command} --help'", err=True)
     return EXIT_USAGE
 
 

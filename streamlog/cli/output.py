@@ -19,6 +19,8 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from streamlog.cli.escaping import printable, printable_lines
+
 # The doctor shares these; commands take all their wording from here.
 from streamlog.model.text import counted as counted  # noqa: PLC0414
 from streamlog.model.text import duration_text as duration_text  # noqa: PLC0414
@@ -52,6 +54,11 @@ class Cell:
     """In a table."""
 
 
+def echo(text: str, *, err: bool = False, nl: bool = True) -> None:
+    """Print lines that may quote what others wrote: names, records, errors."""
+    typer.echo(printable_lines(text), err=err, nl=nl)
+
+
 def show(
     rows: Sequence[Row], output: Output, *, none: str, columns: Sequence[str] | None = None
 ) -> None:
@@ -66,7 +73,7 @@ def show(
     if output is Output.JSON:
         show_json(rows)
     else:
-        typer.echo(table(rows, columns) if rows else none)
+        echo(table(rows, columns) if rows else none)
 
 
 def say(text: str, content: Any, output: Output) -> None:
@@ -74,7 +81,7 @@ def say(text: str, content: Any, output: Output) -> None:
     if output is Output.JSON:
         show_json(content)
     else:
-        typer.echo(text)
+        echo(text)
 
 
 def show_json(content: Any) -> None:
@@ -97,9 +104,10 @@ def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
 
 
 def aligned(columns: Iterable[Sequence[str]]) -> str:
-    """Columns of texts side by side."""
+    """Columns of texts side by side; a cell stays in its line."""
     texts = []
-    for cells in columns:
+    for column in columns:
+        cells = list(map(printable, column))
         width = max(map(len, cells))
         texts.append([cell.ljust(width) for cell in cells])
     return "\n".join("  ".join(line).rstrip() for line in zip(*texts, strict=True))
@@ -110,14 +118,8 @@ def log_words(row: Row) -> str:
     words = []
     for name, value in row.items():
         heading, form = _form_of(name)
-        words.append(f"{heading}={_text(value, form).replace(' ', '')}")
+        words.append(f"{heading}={printable(_text(value, form)).replace(' ', '')}")
     return " ".join(words)
-
-
-def printable(text: str | bytes, kept: str = "") -> str:
-    """What others wrote, with escapes for all that a terminal might act on, but for `kept`."""
-    decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
-    return "".join(c if c.isprintable() or c in kept else ascii(c)[1:-1] for c in decoded)
 
 
 def time_text(unix_ms: int) -> str:

@@ -14,9 +14,8 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
-import typer
-
-from streamlog.cli.output import size_text
+from streamlog.cli.escaping import printable_lines
+from streamlog.cli.output import echo, size_text
 
 if TYPE_CHECKING:
     from rich.live import Live
@@ -71,7 +70,9 @@ class StatusLine:
         if self._live is not None:
             from rich.text import Text
 
-            self._live.update(Text(text, no_wrap=True, overflow="ellipsis"), refresh=True)
+            self._live.update(
+                Text(printable_lines(text), no_wrap=True, overflow="ellipsis"), refresh=True
+            )
 
 
 class Progress:
@@ -127,7 +128,7 @@ class Progress:
             if since_s is not None and now_s - since_s >= TROUBLE_AFTER_S:
                 line = f"waiting for {now_s - since_s:.0f} s: {trouble}"
                 if not self._shown and now_s - told_s >= TOLD_EVERY_S:
-                    typer.echo(f"note: {line}", err=True)
+                    echo(f"note: {line}", err=True)
                     told_s = now_s
             self._status.show(line)
 

@@ -16,7 +16,7 @@ from typing import Annotated, TypeVar
 import typer
 
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Output
+from streamlog.cli.output import Output, echo
 from streamlog.cli.progress import StatusLine
 
 INTERVAL_S_MAX = 3_600
@@ -74,12 +74,12 @@ async def watch(
                 if in_place:
                     screen.show(draw(seen, time.time(), shutil.get_terminal_size().lines - 1))
                 else:
-                    typer.echo(draw(seen, time.time(), None))
+                    echo(draw(seen, time.time(), None))
                     sys.stdout.flush()
                 if looks == number or is_last(seen):
                     return
             except ClientError as error:
                 if not error.retriable:
                     raise
-                typer.echo(f"note: {error}", err=True)
+                echo(f"note: {error}", err=True)
             await asyncio.sleep(max(0.0, began_s + interval_s - time.monotonic()))

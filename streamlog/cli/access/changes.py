@@ -12,7 +12,7 @@ from streamlog.cli.access.new_secret import NewSecret
 from streamlog.cli.access.rows import KINDS, row_of
 from streamlog.cli.confirm import confirm
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.output import Output, say
+from streamlog.cli.output import Output, echo, say
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import AccessEntry
@@ -54,7 +54,7 @@ def change(
             if dry_run:
                 return await alter(admin, True)
             if not yes:
-                typer.echo("\n".join(_lines(await alter(admin, True), done=False)), err=True)
+                echo("\n".join(_lines(await alter(admin, True), done=False)), err=True)
                 await confirm(f"do that at {target.bootstrap}?", yes=False)
             try:
                 with secret.kept() if secret else nullcontext():
@@ -79,7 +79,7 @@ def _report(made: AccessChange, secret: dict[str, str], dry_run: bool, output: O
     }
     say("\n".join(lines), content, output)
     for node in made.unconfirmed_node_ids:
-        typer.echo(
+        echo(
             f"warning: node {node} has not confirmed it; if that node runs but is cut off, it goes by"
             " the old rules until it catches up ('streamlog cluster status')",
             err=True,

@@ -24,6 +24,7 @@ class FileFormat(StrEnum):
 
     PARQUET = "parquet"
     CSV = "csv"
+    RAW_CSV = "raw-csv"
     JSONL = "jsonl"
 
 
@@ -32,10 +33,19 @@ class ResultFormat(StrEnum):
 
     TABLE = "table"
     CSV = "csv"
+    RAW_CSV = "raw-csv"
     JSON = "json"
 
 
-_SUFFIXES: Final = {f".{each}": each for each in FileFormat} | {".ndjson": FileFormat.JSONL}
+_SUFFIXES: Final = {
+    ".parquet": FileFormat.PARQUET,
+    ".csv": FileFormat.CSV,
+    ".jsonl": FileFormat.JSONL,
+    ".ndjson": FileFormat.JSONL,
+}
+_RAW_CSV: Final = (
+    "In csv, text that a spreadsheet would compute gets a ' before it; not in raw-csv."
+)
 
 From = Annotated[
     str,
@@ -73,7 +83,8 @@ def export(
     ],
     to: Annotated[Path, typer.Option("--to", metavar="FILE", help="The file to write.")],
     file_format: Annotated[
-        FileFormat | None, typer.Option("--format", help="Default: as the file's name ends.")
+        FileFormat | None,
+        typer.Option("--format", help=f"Default: as the file's name ends. {_RAW_CSV}"),
     ] = None,
     start: From = "start",
     partitions: Annotated[
@@ -137,7 +148,9 @@ def query(
     keep_invalid: KeepInvalid = False,
     output: Annotated[
         ResultFormat,
-        typer.Option("--output", "-o", help="A table, CSV, or JSON with an object a line."),
+        typer.Option(
+            "--output", "-o", help=f"A table, CSV, or JSON with an object a line. {_RAW_CSV}"
+        ),
     ] = ResultFormat.TABLE,
     *,
     target: Target,

@@ -15,8 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.csv
 
+from streamlog.cli.escaping import FORMULA, NUMBER, TEXT_MARK, csv_cell
 from streamlog.cli.records.printer import text_of
 from streamlog.client.arrow.batches import SCHEMA
 from streamlog.client.arrow.values import column_names
@@ -34,8 +36,12 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
         options = pa.ipc.IpcWriteOptions(compression="zstd")
         with pa.ipc.new_stream(sink, batch.schema, options=options) as writer:
             writer.write_batch(batch)
-    elif file_format == "csv":
+    elif file_format in ("csv", "raw-csv"):
         table = pa.table({name: _flat(name, column) for name, column in _text_columns(batch)})
+        if file_format == "csv":
+            table = pa.table(
+                list(map(_cells, table.columns)), list(map(csv_cell, table.column_names))
+            )
         pyarrow.csv.write_csv(table, sink, pyarrow.csv.WriteOptions(include_header=is_first))
     else:
         sink.write("".join(_json_lines(batch)).encode())
@@ -90,6 +96,17 @@ def _flat(name: str, column: pa.Array) -> pa.Array:
             [v if v is None else _json(v) if v else "[]" for v in _plain(name, column)], pa.string()
         )
     return pa.array(_plain(name, column), pa.string()) if column.type == pa.binary() else column
+
+
+def _cells(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """`csv_cell` of a whole column."""
+    if column.type != pa.string():
+        return column
+    is_formula = pc.match_substring_regex(column, FORMULA)
+    if not pc.any(is_formula).as_py():
+        return column
+    is_formula = pc.and_not(is_formula, pc.match_substring_regex(column, NUMBER))
+    return pc.if_else(is_formula, pc.binary_join_element_wise(TEXT_MARK, column, ""), column)
 
 
 def _plain(name: str, column: pa.Array) -> list[object]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import io
 import json
 import sys
 from collections.abc import Generator, Sequence
@@ -11,15 +12,13 @@ from typing import Final
 import duckdb
 import pyarrow as pa
 
+from streamlog.cli.escaping import csv_cell, printable_lines
 from streamlog.cli.output import aligned
 
 Row = Sequence[str | None]
 
 ROWS_AT_ONCE: Final = 10_000
 """The columns of a table are aligned within so many."""
-_CONTROL_CHARACTERS: Final = {
-    code: repr(chr(code))[1:-1] for code in (*range(32), *range(127, 160))
-}
 
 
 def text_rows(result: duckdb.DuckDBPyRelation, output: str) -> Generator[list[Row], None, None]:
@@ -42,23 +41,27 @@ def text_rows(result: duckdb.DuckDBPyRelation, output: str) -> Generator[list[Ro
 
 def print_rows(names: Sequence[str], rows: Sequence[Row], output: str, *, is_first: bool) -> None:
     """Print the next rows of `text_rows`."""
-    heading = [names] if is_first else []
+    text = io.StringIO()
+    lines = [names, *rows] if is_first else rows
     if output == "json":
         keys = _keys(names)
         for row in rows:
             pairs = [f"{key}:{cell or 'null'}" for key, cell in zip(keys, row, strict=True)]
             # A cell of the type JSON keeps the line breaks between its tokens.
-            sys.stdout.write(f"{{{','.join(pairs)}}}".replace("\n", " ") + "\n")
+            text.write(f"{{{','.join(pairs)}}}".replace("\n", " ") + "\n")
     elif output == "csv":
-        csv.writer(sys.stdout).writerows([*heading, *rows])
+        csv.writer(text).writerows(map(csv_cell, line) for line in lines)
+    elif output == "raw-csv":
+        csv.writer(text).writerows(lines)
     elif names[-1] == "explain_value":  # a drawing
-        sys.stdout.writelines(f"{row[-1]}\n" for row in rows)
+        text.writelines(f"{row[-1]}\n" for row in rows)
     else:
-        lines = [
-            ["-" if cell is None else cell.translate(_CONTROL_CHARACTERS) for cell in row]
-            for row in [*heading, *rows]
-        ]
-        sys.stdout.write(aligned(zip(*lines, strict=True)) + "\n")
+        cells = (["-" if cell is None else cell for cell in line] for line in lines)
+        text.write(aligned(zip(*cells, strict=True)) + "\n")
+    printed = text.getvalue()
+    if sys.stdout.isatty():
+        printed = printable_lines(printed.replace("\r\n", "\n"))
+    sys.stdout.write(printed)
     sys.stdout.flush()
 
 

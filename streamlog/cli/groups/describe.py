@@ -13,7 +13,7 @@ from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.groups.rows import as_csv, as_text, row_of
 from streamlog.cli.groups.screens import GroupScreen, draw_list
 from streamlog.cli.names import NO_GROUPS
-from streamlog.cli.output import Output, OutputOption, say, show
+from streamlog.cli.output import Output, OutputOption, echo, say, show
 from streamlog.cli.watching import Interval, Number, Watch, watch
 
 if TYPE_CHECKING:
@@ -119,7 +119,7 @@ async def describe(
     if output is DescribeOutput.CSV:
         if watched:
             raise CommandFailed("--watch is for -o table and -o json, not for -o csv", EXIT_USAGE)
-        typer.echo(as_csv(await admin.describe_group(group)), nl=False)
+        echo(as_csv(await admin.describe_group(group)), nl=False)
         return
     form = Output(output.value)
     if watched:

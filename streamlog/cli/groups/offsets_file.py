@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from streamlog.cli.escaping import TEXT_MARK
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.places import Offsets
 from streamlog.cli.records.positions import OFFSET_MAX
@@ -88,7 +89,7 @@ def _from_csv(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
             line = f"line {reader.line_num}"
             if not any(cell.strip() for cell in cells) or cells[0].lstrip().startswith("#"):
                 continue
-            values = [cell.strip() for cell in cells]
+            values = [cell.strip().removeprefix(TEXT_MARK) for cell in cells]
             if columns is None:
                 columns = [value.lower() for value in values]
                 if set(COLUMNS) <= set(columns):

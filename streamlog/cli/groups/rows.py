@@ -7,6 +7,7 @@ import io
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from streamlog.cli.escaping import csv_cell
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
 
 if TYPE_CHECKING:
@@ -114,7 +115,8 @@ def as_csv(group: GroupDescription) -> str:
     text = io.StringIO()
     writer = csv.DictWriter(text, CSV_COLUMNS, extrasaction="ignore", lineterminator="\n")
     writer.writeheader()
-    writer.writerows(partition_row(each) for each in group.partitions)
+    for row in map(partition_row, group.partitions):
+        writer.writerow({name: csv_cell(value) for name, value in row.items()})
     return text.getvalue()
 
 

@@ -11,6 +11,7 @@ import typer
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_settings
+from streamlog.cli.escaping import printable_lines
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import REPLICAS_MAX, DryRun, number_option
 from streamlog.cli.output import Output, OutputOption
@@ -121,7 +122,7 @@ def kafka(
     @lru_cache(NOTES_REMEMBERED)
     def note(text: str) -> None:
         erase_progress = "\r\x1b[K" if sys.stderr.isatty() else ""
-        typer.echo(f"{erase_progress}note: {text}", err=True)
+        typer.echo(f"{erase_progress}note: {printable_lines(text)}", err=True)
 
     work = run_import(
         addresses,

@@ -9,8 +9,6 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
-import typer
-
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.imports.checkpoints import Destination, checkpoint_topic
 from streamlog.cli.imports.concurrency import for_each
@@ -18,7 +16,7 @@ from streamlog.cli.imports.importer import Importer
 from streamlog.cli.imports.partition_copy import Tolerance
 from streamlog.cli.imports.source import Source
 from streamlog.cli.imports.topics import TopicPlan, plan_topic
-from streamlog.cli.output import Cell, Output, Row, counted, say, table
+from streamlog.cli.output import Cell, Output, Row, counted, echo, say, table
 from streamlog.cli.progress import TOLD_EVERY_S, Progress
 from streamlog.cli.remote import PATIENCE_MS, admin_of, policy
 from streamlog.cli.target import Target
@@ -50,7 +48,7 @@ class _Progress(Progress):
             and not self.trouble()
         ):
             self._logged_s = now_s
-            typer.echo(line, err=True)
+            echo(line, err=True)
         return line
 
 
@@ -102,7 +100,7 @@ async def run_import(
             if dry_run:
                 say(text, {"dry_run": True, "topics": rows, "groups": found}, output)
             else:
-                typer.echo(text, err=True)
+                echo(text, err=True)
             for plan in plans:
                 for note in plan.settings.notes:
                     tolerance.note(f"{plan.name}: {note}")

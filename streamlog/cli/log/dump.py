@@ -6,12 +6,13 @@ import json
 from pathlib import Path
 from typing import Any
 
-import typer
 from google.protobuf.message import DecodeError, Message
 
 from replication.types import METADATA_GROUP
+from streamlog.cli.escaping import printable
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.log.segment_batches import DamagedSegment, SegmentBatches
+from streamlog.cli.output import echo
 from streamlog.cli.records.printer import text_of
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader
@@ -45,7 +46,7 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
         segment = SegmentBatches(path)
         info = segment.info
         if not as_json:
-            typer.echo(
+            echo(
                 f"{path}: group {info.identity.group_id}, topic {info.identity.topic_id}, "
                 f"partition {info.identity.partition}, from offset {info.base_offset}"
             )
@@ -73,7 +74,7 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
                 line["values"] = _values(
                     header, batch.payload, info.identity.group_id == METADATA_GROUP
                 )
-            typer.echo(json.dumps({"file": str(path)} | line) if as_json else _text(line))
+            echo(json.dumps({"file": str(path)} | line) if as_json else _text(line))
     except DamagedSegment as error:
         raise CommandFailed(f"{path}: {error}") from error
     except BrokenPipeError:
@@ -125,4 +126,6 @@ def _text(line: dict[str, Any]) -> str:
     head = "  ".join(f"{name} {value}" for name, value in line.items())
     if values is None:
         return head
-    return "\n".join([head, *(f"    {v['offset']}  {v['key']}  {v['value']}" for v in values)])
+    return "\n".join(
+        [head, *(printable(f"    {v['offset']}  {v['key']}  {v['value']}") for v in values)]
+    )

@@ -18,7 +18,7 @@ from streamlog.cli.confirm import answer_to, confirm
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.operators.arrivals import listed
 from streamlog.cli.options import ID_MAX, DryRun, Yes, number_argument, number_option
-from streamlog.cli.output import Output, OutputOption, say
+from streamlog.cli.output import Output, OutputOption, echo, say
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target, parse_addresses
 
@@ -154,7 +154,7 @@ def _force(
                 raise CommandFailed(f"--confirm is {consent!r}, and must be {name!r}", EXIT_USAGE)
             _refuse_worse(survivors, passed_over)
             if not yes or consent is None:
-                typer.echo("\n".join(_lines(what, planned, survivors)), err=True)
+                echo("\n".join(_lines(what, planned, survivors)), err=True)
             node_id = planned.survivor.node_id
             await confirm(
                 f"go on with node {node_id} alone, and lose what only the others had?", yes=yes
@@ -169,7 +169,7 @@ def _force(
                 else "name other controllers than those that are lost: streamlog cluster controllers"
                 f" {node_id} NODE NODE"
             )
-            typer.echo(f"next: {afterwards}", err=True)
+            echo(f"next: {afterwards}", err=True)
 
     run(work(), target)
 

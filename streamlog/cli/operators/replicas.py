@@ -7,9 +7,7 @@ from collections.abc import Awaitable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
-import typer
-
-from streamlog.cli.output import counted, size_text
+from streamlog.cli.output import counted, echo, size_text
 from streamlog.doctor.replicas import by_partition, under_replicated
 from streamlog.model.internal_topics import is_internal
 
@@ -42,11 +40,11 @@ async def replicas_of(admin: Admin, topic: str = "") -> list[ReplicaDescription]
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             return await admin.describe_replicas(topic)
     except TimeoutError:
-        typer.echo("the sizes are not known now: nodes do not answer", err=True)
+        echo("the sizes are not known now: nodes do not answer", err=True)
     except ClientError as error:
         if not error.retriable:
             raise
-        typer.echo(f"the sizes are not known now: {error}", err=True)
+        echo(f"the sizes are not known now: {error}", err=True)
     return []
 
 

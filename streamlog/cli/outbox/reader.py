@@ -15,12 +15,12 @@ from dataclasses import replace
 from typing import Any, Final
 
 import psycopg
-import typer
 
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.concurrency import for_each
 from streamlog.cli.outbox.batches import Batch, Batches, as_bytes, encoded
 from streamlog.cli.outbox.table import ROW_BYTES_MAX, Row, Table
+from streamlog.cli.output import echo
 from streamlog.cli.remote import policy
 from streamlog.cli.target import Target
 from streamlog.client import Client, ClientError, TopicUnknown
@@ -34,7 +34,7 @@ HELD_MAX: Final = 10_000
 
 
 def _note(text: str) -> None:
-    typer.echo(f"note: {text}", err=True)
+    echo(f"note: {text}", err=True)
 
 
 async def read_outbox(options: dict[str, Any], name: str, target: Target) -> None:

@@ -11,6 +11,7 @@ import typer
 
 from streamlog.cli.completion import QueueName
 from streamlog.cli.confirm import confirm
+from streamlog.cli.escaping import printable
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import RATE_MAX, Yes, number_option
 from streamlog.cli.output import (
@@ -18,7 +19,6 @@ from streamlog.cli.output import (
     OutputOption,
     aligned,
     counted,
-    printable,
     say,
     table,
     time_text,

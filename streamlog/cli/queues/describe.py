@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from streamlog.cli.completion import QueueName, complete_queues
+from streamlog.cli.escaping import printable
 from streamlog.cli.groups.screens import Rows, draw_list
 from streamlog.cli.names import NO_QUEUES
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Cell, Output, OutputOption, printable, say, show, table, time_text
+from streamlog.cli.output import Cell, Output, OutputOption, say, show, table, time_text
 from streamlog.cli.queues.filters import filter_text
 from streamlog.cli.watching import INTERVAL_S_MAX, watch
 from streamlog.model.settings.queue import QUEUE_SETTINGS
@@ -116,7 +117,7 @@ def definition_of(queue: QueueDescription) -> dict[str, Any]:
 
 def definition_text(content: dict[str, Any]) -> str:
     """As tables."""
-    labels = [{"label": printable(k), "value": printable(v)} for k, v in content["labels"].items()]
+    labels = [{"label": k, "value": v} for k, v in content["labels"].items()]
     tables = content["bindings"], labels, content["settings"]
     return "\n\n".join(table(rows) for rows in tables if rows)
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from streamlog.cli.escaping import printable
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
-from streamlog.cli.output import printable
 
 if TYPE_CHECKING:
     from streamlog.client import Binding, HeaderCondition

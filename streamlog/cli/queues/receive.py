@@ -14,7 +14,7 @@ import typer
 from streamlog.cli.completion import QueueName
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import number_option, timeout_option
-from streamlog.cli.output import json_line, printable
+from streamlog.cli.output import json_line
 from streamlog.cli.records.printer import json_fields, template_printer
 from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
@@ -97,7 +97,7 @@ async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, the
     messages: list[Any] = await source.receive(count, timeout_ms=timeout_s * 1_000)
     text = b"".join(map(printer, messages))
     try:
-        sys.stdout.buffer.write(printable(text, "\n\t").encode() if sys.stdout.isatty() else text)
+        sys.stdout.buffer.write(text)
         sys.stdout.buffer.flush()
     except OSError:
         await source.release(messages)

@@ -11,9 +11,10 @@ import typer
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import TopicName
+from streamlog.cli.escaping import printable
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Output, OutputOption, counted, printable, say, table
+from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.printer import text_of
 from streamlog.cli.records.produce import parse_header
@@ -98,7 +99,7 @@ def list_scheduled(
         text = f"{table(list(map(_row, found)))}\n{len(found):,} of {counted(total, 'message')}"
     say(text, {"messages": list(map(_fields, found)), "total": total, "problem": problem}, output)
     if problem:
-        typer.echo(f"note: due messages wait: {problem}", err=True)
+        echo(f"note: due messages wait: {problem}", err=True)
 
 
 def cancel(target: Target, topic: TopicName, id_: Id, output: OutputOption = Output.TABLE) -> None:

@@ -20,6 +20,7 @@ from streamlog.cli.records.positions import PLACES, Place, Range, parse_range
 from streamlog.cli.records.printer import (
     LETTERS,
     Printer,
+    for_output,
     json_printer,
     raw_printer,
     template_printer,
@@ -149,7 +150,8 @@ def consume(
     With --group several of these commands share the partitions of the topics, and each goes on at
     the group's committed offsets: 'streamlog group describe' shows them.
 
-    In JSON, bytes that are not UTF-8 are base64, and "value_encoding": "base64" says so.
+    In JSON, bytes that are not UTF-8 are base64, and "value_encoding": "base64" says so. A terminal
+    gets control characters as escapes, a pipe the bytes as they are.
     """
     names = list(dict.fromkeys(topics or []))
     if not names and not pattern:
@@ -222,8 +224,8 @@ def _printer_of(output: Form, template: str | None) -> Printer:
         raise CommandFailed(f"--format is for -o text, not for -o {output}", EXIT_USAGE)
     match output:
         case Form.JSON:
-            return json_printer
+            return for_output(json_printer)
         case Form.RAW:
-            return raw_printer
+            return for_output(raw_printer)
         case Form.TEXT:
             return template_printer(DEFAULT_TEMPLATE if template is None else template)

@@ -13,10 +13,8 @@ import time
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
-import typer
-
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
-from streamlog.cli.output import partitions_text
+from streamlog.cli.output import echo, partitions_text
 from streamlog.cli.records.consuming import Consumption
 from streamlog.cli.records.positions import Range
 
@@ -82,7 +80,7 @@ class GroupConsumption(Consumption):
                 await self._consumer.commit()
         except (ClientError, TimeoutError) as error:
             why = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
-            typer.echo(
+            echo(
                 f"note: the last records were not committed, and will be printed again: {why}",
                 err=True,
             )
@@ -119,4 +117,4 @@ def tell_partitions(what: str, pairs: list[TopicPartition]) -> None:
     """Tell somebody at a terminal what this member does with partitions: nothing moves while the
     group settles."""
     if pairs and sys.stderr.isatty():
-        typer.echo(f"note: this member {what} {partitions_text(sorted(pairs))}", err=True)
+        echo(f"note: this member {what} {partitions_text(sorted(pairs))}", err=True)

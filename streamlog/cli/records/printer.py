@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import json
 import os
+import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from streamlog.cli.escaping import printable_lines
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.records.template import Field, Literal, Piece, parse_template, unescape
 
@@ -36,9 +38,20 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _OPTION: Final = "--format"
 
 
+def for_output(printer: Printer) -> Printer:
+    """A terminal gets control characters as escapes; a pipe or a file gets the bytes as they are."""
+    if not sys.stdout.isatty():
+        return printer
+    return lambda record: printable_lines(printer(record)).encode()
+
+
 def template_printer(template: str) -> Printer:
-    """Prints by a template. Raises CommandFailed when it is wrong."""
-    writers = [_writer(piece) for piece in parse_template(_OPTION, template, LETTERS)]
+    """Prints by a template, whose own text may colour a terminal. Raises CommandFailed when it is
+    wrong."""
+    writers = [
+        _writer(piece) if isinstance(piece, Literal) else for_output(_writer(piece))
+        for piece in parse_template(_OPTION, template, LETTERS)
+    ]
     if len(writers) == 1:
         return writers[0]
     return lambda record: b"".join([write(record) for write in writers])

@@ -16,7 +16,7 @@ import typer
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, whole_number
-from streamlog.cli.output import Output, OutputOption, size_text
+from streamlog.cli.output import Output, OutputOption, echo, size_text
 from streamlog.cli.progress import Progress
 from streamlog.cli.records import parser
 from streamlog.cli.records.input_lines import LineSplitter, open_input, read_lines
@@ -184,13 +184,13 @@ def produce(
         parse = parser.with_defaults(parse, headers, partition, stamp_ms)
     source = open_input(file)
     splitter = LineSplitter(
-        lambda note: typer.echo(f"note: {note}", err=True),
+        lambda note: echo(f"note: {note}", err=True),
         encoding=encoding,
         windows=_ends(template, source),
         raw=raw,
     )
     if os.isatty(source):
-        typer.echo(
+        echo(
             "reading from the terminal: each line becomes a record; Ctrl-D ends the input", err=True
         )
 
@@ -226,7 +226,7 @@ def produce(
                 report=ProduceReport(topic, output, each=report),
             )
             await production.send_all(read_lines(source, splitter))
-        typer.echo(production.outcome() + _speed(progress), err=True)
+        echo(production.outcome() + _speed(progress), err=True)
 
     run(work(), target)
 
@@ -245,7 +245,7 @@ class OldRecords(logging.Handler):
             cause = f"are older than the topic keeps any (retention.ms is {kept})."
         else:
             return
-        typer.echo(f"note: records {cause} They are deleted soon after they are stored", err=True)
+        echo(f"note: records {cause} They are deleted soon after they are stored", err=True)
 
 
 def _separator(text: str) -> bytes:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from streamlog.cli.failure import EXIT_INTERRUPTED, CommandFailed
-from streamlog.cli.output import counted
+from streamlog.cli.output import counted, echo
 from streamlog.cli.records.parser import LineUnreadable, Parser
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ class Production:
             self._interrupted, end = True, error
         await self._settle()
         if self._interrupted:
-            typer.echo(f"interrupted: {self.outcome()}", err=True)
+            echo(f"interrupted: {self.outcome()}", err=True)
             raise end or typer.Exit(self._exit_code)
         self._report.finish(self._progress.size_bytes, self._progress.seconds)
         if self._number < self._from_line - 1 and not why:
@@ -134,12 +134,12 @@ class Production:
                 (await asyncio.wait(waits, timeout=QUIET_S, return_when=asyncio.FIRST_COMPLETED))[0]
             )
             if self._interrupted and not done and not told:
-                typer.echo("waiting for what went out to be stored; Ctrl-C gives up", err=True)
+                echo("waiting for what went out to be stored; Ctrl-C gives up", err=True)
                 told = True
         if not waits[0].done():
             waits[0].cancel()
             sent = counted(self._progress.records, "record")
-            typer.echo(f"gave up: {sent} went out, the last ones may not be stored", err=True)
+            echo(f"gave up: {sent} went out, the last ones may not be stored", err=True)
             raise typer.Exit(self._exit_code)
         waits[1].cancel()
         waits[0].result()
@@ -221,7 +221,7 @@ class Production:
             return  # the key is null
         shown = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
-        typer.echo(
+        echo(
             f"note: line {number} has no '{shown}', so that its record has no key; "
             f"-f '%k{shown}%v\\n' stops at such lines",
             err=True,

@@ -9,7 +9,17 @@ import typer
 from streamlog.cli.completion import TopicName
 from streamlog.cli.operators.cluster import partition_row
 from streamlog.cli.operators.replicas import replicas_of, size_of
-from streamlog.cli.output import Cell, Output, OutputOption, counted, say, show, size_text, table
+from streamlog.cli.output import (
+    Cell,
+    Output,
+    OutputOption,
+    counted,
+    echo,
+    say,
+    show,
+    size_text,
+    table,
+)
 from streamlog.cli.places import bounds_of
 from streamlog.cli.records.positions import TIMES, parse_time
 from streamlog.doctor.replicas import by_partition, in_sync
@@ -62,7 +72,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     try:
         stored = await replicas_of(admin, topic)
     except PermissionDenied as error:
-        typer.echo(f"note: replicas and sizes are left out: {error.message}", err=True)
+        echo(f"note: replicas and sizes are left out: {error.message}", err=True)
         stored = []
     held = by_partition(stored)
     under_replicated = 0
@@ -137,7 +147,7 @@ async def _partition_rows(admin: Admin, topic: TopicDescription) -> list[dict[st
     except ClientError as error:
         if not error.retriable:
             raise
-        typer.echo(f"the offsets are not known now: {error}", err=True)
+        echo(f"the offsets are not known now: {error}", err=True)
         bounds = {}
     rows = []
     for partition in topic.partitions:

@@ -9,7 +9,7 @@ import typer
 
 from streamlog.cli.operators.waiting import wait_until
 from streamlog.cli.options import timeout_option
-from streamlog.cli.output import counted
+from streamlog.cli.output import counted, echo
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, TopicDescription
@@ -37,7 +37,7 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
     touched = [p for p in topic.partitions if dead.intersection(p.replica_node_ids)]
     if touched:
         holders = sorted({node for p in touched for node in p.replica_node_ids} & dead)
-        typer.echo(
+        echo(
             f"note: {len(touched)} of {counted(len(topic.partitions), 'partition')} lack a live"
             f" replica for now, and bear fewer failures: too few nodes live (seem dead:"
             f" {', '.join(map(str, holders))}), which get their copies when they are back",
@@ -61,4 +61,4 @@ async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -
     try:
         await wait_until(look, timeout_s=timeout_s, afterwards=AFTERWARDS)
     except PermissionDenied as error:
-        typer.echo(f"note: leaders are not waited for: {error.message}", err=True)
+        echo(f"note: leaders are not waited for: {error.message}", err=True)

@@ -87,7 +87,7 @@ def test_its_examples_parse(path: tuple[str, ...]) -> None:
 def test_programs_can_read_what_it_prints(path: tuple[str, ...]) -> None:
     """-o json, everywhere under that name."""
     shown = COMMANDS[path].make_context("x", [], resilient_parsing=True).get_help()
-    assert re.search(r"-o, --output <[a-z|]*json[a-z|]*>", shown), shown
+    assert re.search(r"-o, --output <[a-z|-]*json[a-z|-]*>", shown), shown
 
 
 @pytest.mark.parametrize("path", COMMANDS)

@@ -1,0 +1,49 @@
+"""Escapes for terminals and spreadsheets; tests/integration/test_hostile_text.py has the commands."""
+
+import csv
+import io
+import json
+
+import pyarrow as pa
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from streamlog.cli.analytics.file_formats import encode
+from streamlog.cli.escaping import csv_cell, printable
+from streamlog.cli.output import log_words, table
+
+
+def test_only_what_a_terminal_would_obey_is_escaped():
+    assert printable("\x1b[2J\r\n\x7f\x9b\u202e\udc80") == r"\x1b[2J\r\n\u007f\u009b\u202e\udc80"
+    assert printable(b"\xff\n", "\n") == "\\xff\n"
+    harmless = "東京\u3000Köln\xa0👩\u200d🔧 [red] שלום"
+    assert printable(harmless) == harmless
+
+
+@given(st.text())
+def test_json_stays_the_same_json(text):
+    assert json.loads(printable(json.dumps(text, ensure_ascii=False))) == text
+
+
+def test_a_cell_forges_no_row():
+    assert table([{"a": "1\n2", "b": ["\t"]}]) == "a     b\n1\\n2  \\t"
+    assert log_words({"a": "1\n2"}) == r"a=1\n2"
+
+
+@pytest.mark.parametrize(
+    "text", ["=1", "+A1", "-1+2", "@SUM(A1)", " \n=1", "\tx", "\rx", "\uff1d1", "-1\n=2", "-"]
+)
+def test_what_could_be_a_formula_is_marked_as_text(text):
+    assert csv_cell(text) == f"'{text}"
+
+
+@pytest.mark.parametrize("value", ["-5", "+1.5e-3", "-.5", "-inf", "a=1", "", -5, None])
+def test_numbers_and_other_text_stay(value):
+    assert csv_cell(value) == value
+
+
+@given(st.lists(st.text("=+-@\uff0b \t\r\n1.ea'", max_size=4), min_size=1))
+def test_an_export_marks_whole_columns_alike(texts):
+    written = encode(pa.record_batch({"text": texts}), "csv", is_first=False).decode()
+    assert list(csv.reader(io.StringIO(written, newline=""))) == [[csv_cell(t)] for t in texts]

@@ -46,6 +46,7 @@ COMMANDS: Final = {
     "node": "operators.commands:NODE",
     "cluster": "operators.commands:CLUSTER",
     "doctor": "doctor.commands:DOCTOR",
+    "debug": "doctor.commands:DEBUG",
     "user": "access.users:COMMANDS",
     "key": "access.keys:COMMANDS",
     "role": "access.roles:COMMANDS",

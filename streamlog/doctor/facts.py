@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     )
 
 CLUSTER: Final = "the cluster"
-"""Subject of the first question."""
+TOPICS: Final = "topics"
+"""Subjects of questions."""
 DEAD_LETTERS_MAX: Final = 100
 """Counted of one queue."""
 

@@ -27,7 +27,7 @@ from streamlog.client import (
     QueueUnknown,
     TopicUnknown,
 )
-from streamlog.doctor.facts import CLUSTER, DEAD_LETTERS_MAX, Cause, Facts, Gap
+from streamlog.doctor.facts import CLUSTER, DEAD_LETTERS_MAX, TOPICS, Cause, Facts, Gap
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
 from streamlog.model.internal_topics import QUEUES
 
@@ -100,7 +100,7 @@ class Survey:
         health, stored, topics = await asyncio.gather(
             self.ask_each("node", live, self.admin.describe_damage),
             self.ask_each("the replicas on", live, self.admin.describe_node),
-            self.ask("topics", self.admin.list_topics),
+            self.ask(TOPICS, self.admin.list_topics),
         )
         return Facts(
             self._now_ms,

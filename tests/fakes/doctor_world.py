@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import shlex
+from typing import Any
 from unittest import mock
 
 from typer.testing import CliRunner
@@ -23,7 +24,10 @@ class DoctorWorld(NodeWorld):
     def __init__(self, nodes=3, **settings):
         super().__init__(nodes=nodes, **settings)
         environment = client_environment(self.network, SimClock(self.loop), random.Random(1))
-        self.connection = {"bootstrap": self.cluster.addresses, "environment": environment}
+        self.connection: dict[str, Any] = {
+            "bootstrap": self.cluster.addresses,
+            "environment": environment,
+        }
         self.client = Client(**self.connection)
         self.admin = self.client.admin()
         self.complete(self.admin.create_topic("orders", partitions=1, replication_factor=nodes))

@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.cli.command import Command
-from streamlog.cli.doctor import report
+from streamlog.cli.command import Command, Group
+from streamlog.cli.doctor import bundle, report
 
 DOCTOR: Final = Command(
     "doctor",
     report.doctor,
     "streamlog doctor",
     "streamlog doctor --fail-on critical -o json",
+)
+DEBUG: Final = Group(
+    "debug",
+    "Reports for whoever helps you.",
+    Command(
+        "bundle",
+        bundle.bundle,
+        "streamlog debug bundle",
+        "streamlog debug bundle --to report.zip --log node-1.log --config node.toml",
+    ),
 )

@@ -38,7 +38,7 @@ _SECRET_NAME = re.compile(
 )
 _SECRET_TEXT = re.compile(
     r"slk_[0-9a-f]{16}_\w+|sls_SCRAM[\w.:@-]+|(?<![\w-])eyJ[\w-]+\.[\w-]+\.[\w-]*"
-    r"|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
+    r"|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*|(?<=://)[^\s/@\x22]+(?=@)"
 )
 
 
@@ -78,17 +78,17 @@ class EventFormatter(logging.Formatter):
         self._node_id, self._as_json, self._colored = node_id, as_json, colored
 
     def format(self, record: logging.LogRecord) -> str:
-        event, level = _redacted(record.getMessage()), record.levelname.lower()
+        event, level = redacted(record.getMessage()), record.levelname.lower()
         values = {name: value for name, value in vars(record).items() if name not in _NOT_VALUES}
-        values = _redacted(values)
+        values = redacted(values)
         time = datetime.fromtimestamp(record.created, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         failure = record.exc_info if record.exc_info and record.exc_info[0] else None
         if self._as_json:
             content = {"event": event, "level": level, "logger": record.name, **values}
             content |= {"timestamp": time, "node": self._node_id}
             if failure is not None:
-                content["exception"] = _redacted(self.formatException(failure))
-            return json.dumps(content, default=lambda value: _redacted(str(value)))
+                content["exception"] = redacted(self.formatException(failure))
+            return json.dumps(content, default=lambda value: redacted(str(value)))
         told = sorted({**values, "node": self._node_id}.items())
         color = bold = plain = ""
         if self._colored:
@@ -99,19 +99,20 @@ class EventFormatter(logging.Formatter):
         return _SECRET_TEXT.sub(REDACTED, text)
 
 
-def _redacted(value: Any) -> Any:
+def redacted(value: Any) -> Any:
+    """Without what is named like a secret, or looks like a token, a key, or the login in a URL."""
     match value:
         case str():
             return _SECRET_TEXT.sub(REDACTED, value)
         case Mapping():
             return {
-                name: REDACTED if _SECRET_NAME.search(str(name)) else _redacted(part)
+                name: REDACTED if _SECRET_NAME.search(str(name)) else redacted(part)
                 for name, part in value.items()
             }
         case list():
-            return list(map(_redacted, value))
+            return list(map(redacted, value))
         case tuple():
-            return tuple(map(_redacted, value))
+            return tuple(map(redacted, value))
         case _:
             return value
 

@@ -11,14 +11,14 @@ import typer
 from streamlog.cli.failure import EXIT_FAILED
 from streamlog.cli.operators.cluster import node_rows
 from streamlog.cli.operators.replicas import totals_of
-from streamlog.cli.output import Output, OutputOption, counted, say, table
+from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
 from streamlog.doctor import Severity
 from streamlog.doctor.checks import judge
+from streamlog.doctor.facts import TOPICS, Facts
 from streamlog.doctor.protection import Protection
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
-    from streamlog.doctor.facts import Facts
 
 NODE_COLUMNS: Final = ["node", "address", "rack", "live", "condition", "role"]
 FAILING_CHECKS: Final = (
@@ -54,7 +54,10 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     moving = len(await admin.list_moves(progress=False))
     facts = await Survey(admin, time.time_ns() // 1_000_000).nodes(cluster)
     findings, protection = judge(facts), Protection.of(facts)
-    totals = totals_of(facts.topics, facts.replicas) if facts.replicas or not facts.topics else None
+    is_known = bool(facts.replicas or not facts.topics) and all(
+        g.subject != TOPICS for g in facts.gaps
+    )
+    totals = totals_of(facts.topics, facts.replicas) if is_known else None
     rows = node_rows(cluster)
     for row in rows:
         told = facts.health.get(row["node"])
@@ -98,11 +101,9 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     if output is Output.TABLE:
         for each in findings:
             if each.check in SECURITY_CHECKS:
-                typer.echo(
-                    f"warning: {each.problem}" + (each.command and f": {each.command}"), err=True
-                )
+                echo(f"warning: {each.problem}" + (each.command and f": {each.command}"), err=True)
         if protection.next_step:
-            typer.echo(f"next step to close it: {protection.next_step}", err=True)
+            echo(f"next step to close it: {protection.next_step}", err=True)
     if any(each.check in FAILING_CHECKS for each in findings):
         raise typer.Exit(EXIT_FAILED)
 

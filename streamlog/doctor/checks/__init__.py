@@ -94,7 +94,7 @@ CHECKS: Final = (
     Check(_NOTICE, nodes.version_not_raised,
           "What the new release brought stays switched off."),
     Check(_NOTICE, security.cluster_open,
-          "Whoever reaches its network can get at its records."),
+          "That is safe only where you trust everybody on the network."),
 )
 """Worst first; of one severity, causes before their effects."""
 # fmt: on

@@ -173,7 +173,8 @@ async def test_a_live_node_that_does_not_answer_may_have_some(
 async def test_a_certificate_that_is_due_is_warned_of_and_all_is_well(capsys):
     expiry_ms = int(time.time() + 3 * 86_400) * 1_000
     due = NodeSecurity("required", "required", {"clients": "grpc-tls"}, expiry_ms, renewal_due=True)
-    await commands.status(Nodes(n2=NodeDamage(2, 0, (), security=due)), Output.TABLE)
+    nodes = Nodes(n2=NodeDamage(2, 0, (), security=due))
+    await commands.status(cast("Admin", nodes), Output.TABLE)
     text, errors = capsys.readouterr()
     assert "2     required  clients=grpc-tls  required" in text
     assert errors.startswith("warning: a certificate of node 2 expires in 3.0 d: streamlog certs")

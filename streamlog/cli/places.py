@@ -12,8 +12,8 @@ import typer
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX
-from streamlog.cli.records.last_records import last_records_on
-from streamlog.cli.records.positions import Place
+from streamlog.cli.remote import policy
+from streamlog.model.places import Place
 
 if TYPE_CHECKING:
     from streamlog.cli.target import Target
@@ -99,36 +99,19 @@ async def pairs_of(admin: Admin, choices: Iterable[TopicChoice]) -> list[Pair]:
 
 async def bounds_of(admin: Admin, pairs: Sequence[Pair]) -> Bounds:
     """Where the logs begin and end now. Raises ClientError, ValueError."""
-    starts = await admin.list_offsets(pairs, "earliest")
-    ends = await admin.list_offsets(pairs, "latest")
-    return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
+    from streamlog.client.operate import places
+
+    return await places.bounds_of(admin, pairs)
 
 
 async def offsets_at(admin: Admin, target: Target, place: Place, bounds: Bounds) -> Offsets:
     """The place in each log; an offset may lie outside of it. Raises ClientError."""
-    from streamlog.client import TopicPartition
+    from streamlog.client import Consumer
+    from streamlog.client.operate import places
 
-    match place.kind:
-        case "start":
-            return {pair: start for pair, (start, _) in bounds.items()}
-        case "end":
-            return {pair: end for pair, (_, end) in bounds.items()}
-        case "time":
-            found = await admin.list_offsets(list(bounds), place.number)
-            # What came since the ends were asked for does not count.
-            return {pair: clipped(at.offset, bounds[pair]) for pair, at in found.items()}
-        case "last":
-            parts = {TopicPartition(*pair): each for pair, each in bounds.items()}
-            last = await last_records_on(target, parts, place.number)
-            return {(topic, partition): at for (topic, partition), at in last.items()}
-        case "offset":
-            return dict.fromkeys(bounds, place.number)
-
-
-def clipped(offset: int, bounds: tuple[int, int]) -> int:
-    """As far as the log reaches."""
-    start, end = bounds
-    return min(max(offset, start), end)
+    return await places.offsets_at(
+        admin, lambda: Consumer(**target.connection(), policy=policy()), place, bounds
+    )
 
 
 def first_of(refused: Sequence[str]) -> str:

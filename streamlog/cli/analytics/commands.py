@@ -14,9 +14,9 @@ from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say, size_text
 from streamlog.cli.places import TopicChoice
-from streamlog.cli.records.positions import PLACES
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
+from streamlog.model.places import PLACES
 
 
 class FileFormat(StrEnum):

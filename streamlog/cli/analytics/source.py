@@ -16,14 +16,15 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
-from streamlog.cli.places import TopicChoice, clipped, first_of, offsets_at
+from streamlog.cli.places import TopicChoice, first_of, offsets_at
 from streamlog.cli.progress import PAUSE_S, StatusLine
 from streamlog.cli.records.consuming import refuse_outside
-from streamlog.cli.records.positions import Place, parse_range
+from streamlog.cli.records.positions import parse_range
 from streamlog.cli.remote import policy
 from streamlog.cli.target import Target
 from streamlog.client import Client, Split
 from streamlog.client.arrow.values import InvalidValue, Values
+from streamlog.model.places import Place, clipped
 
 _TYPES: Final = {
     "string": pa.string(),

@@ -21,7 +21,7 @@ from typing import Any, Final
 from streamlog.cli.escaping import TEXT_MARK
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.places import Offsets
-from streamlog.cli.records.positions import OFFSET_MAX
+from streamlog.model.places import OFFSET_MAX
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 COLUMNS: Final = ("topic", "partition", "offset")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -21,14 +21,14 @@ from streamlog.cli.places import (
     Pair,
     Topics,
     bounds_of,
-    clipped,
     first_of,
     offsets_at,
     pairs_of,
     parse_topics,
 )
-from streamlog.cli.records.positions import OFFSET_MAX, PLACES, parse_place
+from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
+from streamlog.model.places import OFFSET_MAX, PLACES, clipped
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, GroupPartitionLag
@@ -87,6 +87,8 @@ async def reset(
 
     What is printed with -o json can be given to --from-file: that puts back what was before.
     """
+    from streamlog.client.operate.places import planned
+
     execute = execute and not dry_run
     options = {"--to": to, "--shift": shift, "--from-file": from_file}
     given = [name for name, value in options.items() if value is not None]
@@ -175,7 +177,9 @@ async def _partitions_of(admin: Admin, group: str, *, create: bool) -> Iterable[
 
 def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) -> Offsets:
     """So many offsets from where the group stands; nothing where nothing was committed."""
-    committed = _committed(known)
+    from streamlog.client.operate.places import committed_offsets
+
+    committed = committed_offsets(known)
     without = [pair for pair in pairs if pair not in committed]
     if without:
         typer.echo(
@@ -188,42 +192,7 @@ def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) 
 
 def refuse_outside(wanted: Offsets, bounds: Bounds) -> None:
     """Raises CommandFailed naming offsets that are not in their logs."""
-    refused = [
-        f"{wanted[topic, partition]} of {topic}/{partition} (it has {start} to {end})"
-        for (topic, partition), (start, end) in bounds.items()
-        if not start <= wanted[topic, partition] <= end
-    ]
-    if refused:
+    from streamlog.client.operate.places import outside
+
+    if refused := outside(wanted, bounds):
         raise CommandFailed(f"out of range: offset {first_of(refused)}; nothing was changed")
-
-
-def planned(
-    known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
-) -> list[dict[str, Any]]:
-    """A row a partition: where the group stands, and where it shall, within the log."""
-    committed = _committed(known)
-    owners = {(each.topic, each.partition): each.member_id or None for each in known}
-    rows = []
-    for pair, at in wanted.items():
-        offset, new_offset = committed.get(pair), clipped(at, bounds[pair])
-        rows.append(
-            {
-                "topic": pair[0],
-                "partition": pair[1],
-                "member": owners.get(pair),
-                "offset": offset,
-                "new_offset": new_offset,
-                "change": None if offset is None else new_offset - offset,
-                "start": bounds[pair][0],
-                "end": bounds[pair][1],
-            }
-        )
-    return rows
-
-
-def _committed(known: Iterable[GroupPartitionLag]) -> Offsets:
-    return {
-        (each.topic, each.partition): each.committed.offset
-        for each in known
-        if each.committed is not None
-    }

@@ -24,9 +24,10 @@ from streamlog.cli.output import (
     time_text,
 )
 from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
-from streamlog.cli.records.positions import TIMES, parse_time
+from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.printer import json_fields
 from streamlog.cli.target import Target
+from streamlog.model.places import TIMES
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, DeadLetter

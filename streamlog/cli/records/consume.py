@@ -16,7 +16,7 @@ from streamlog.cli.options import ID_MAX, examples, fields, whole_number
 from streamlog.cli.places import TopicChoice
 from streamlog.cli.records.consuming import RangeConsumption, tell_reset
 from streamlog.cli.records.group_consuming import GroupConsumption, first_position, tell_partitions
-from streamlog.cli.records.positions import PLACES, Place, Range, parse_range
+from streamlog.cli.records.positions import Range, parse_range
 from streamlog.cli.records.printer import (
     LETTERS,
     Printer,
@@ -27,6 +27,7 @@ from streamlog.cli.records.printer import (
 )
 from streamlog.cli.remote import admin_of, on_cluster, policy, run
 from streamlog.cli.target import Target
+from streamlog.model.places import PLACES, Place
 
 DEFAULT_TEMPLATE = r"%v\n"
 

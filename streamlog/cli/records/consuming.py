@@ -12,15 +12,18 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.places import Bounds, TopicChoice, bounds_of, clipped, offsets_at, pairs_of
-from streamlog.cli.records.last_records import POLL_MS, RECORDS_AT_ONCE, BoundedReading
-from streamlog.cli.records.positions import Place, Range
+from streamlog.cli.places import Bounds, TopicChoice, bounds_of, offsets_at, pairs_of
+from streamlog.cli.records.positions import Range
+from streamlog.model.places import Place, clipped
 
 if TYPE_CHECKING:
     from streamlog.cli.records.printer import Printer
     from streamlog.cli.target import Target
     from streamlog.client import Admin, Consumer, ConsumerRecord, PositionReset, TopicPartition
+    from streamlog.client.consume.last_records import BoundedReading
 
+POLL_MS: Final = 500
+RECORDS_AT_ONCE: Final = 5_000
 GROWTH_CHECK_S: Final = 3.0
 """How often somebody who waits for new records looks for new partitions."""
 RANGES_SHOWN_MAX: Final = 5
@@ -91,6 +94,8 @@ class RangeConsumption(Consumption):
         refuse_outside(wanted.start, bounds)
         starts = await self._offsets(wanted.start, bounds)
         if wanted.until is not None:
+            from streamlog.client.consume.last_records import BoundedReading
+
             self._reading = BoundedReading(
                 self._consumer, await self._offsets(wanted.until, bounds)
             )

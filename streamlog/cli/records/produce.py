@@ -22,12 +22,13 @@ from streamlog.cli.records import parser
 from streamlog.cli.records.input_lines import LineSplitter, open_input, read_lines
 from streamlog.cli.records.pacing import Pacer
 from streamlog.cli.records.parser import Parser
-from streamlog.cli.records.positions import TIMES, parse_time
+from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.producing import Production
 from streamlog.cli.records.report import ProduceReport
 from streamlog.cli.records.template import unescape
 from streamlog.cli.remote import on_cluster, policy, run
 from streamlog.cli.target import Target
+from streamlog.model.places import TIMES
 from streamlog.model.settings.quantity import quantity_text
 
 TIMEOUT_S_MAX = 86_400

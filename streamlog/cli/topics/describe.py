@@ -21,8 +21,9 @@ from streamlog.cli.output import (
     table,
 )
 from streamlog.cli.places import bounds_of
-from streamlog.cli.records.positions import TIMES, parse_time
+from streamlog.cli.records.positions import parse_time
 from streamlog.doctor.replicas import by_partition, in_sync
+from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 

@@ -16,13 +16,13 @@ from streamlog.cli.places import (
     Offsets,
     TopicChoice,
     bounds_of,
-    clipped,
     first_of,
     offsets_at,
     pairs_of,
 )
-from streamlog.cli.records.positions import PLACES, Place, parse_place
+from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
+from streamlog.model.places import PLACES, Place, clipped
 
 if TYPE_CHECKING:
     from streamlog.client import Admin

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -14,9 +15,9 @@ from hypothesis import strategies as st
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.places import TopicChoice
 from streamlog.cli.records.consuming import RangeConsumption, tell_reset
-from streamlog.cli.records.last_records import last_records
 from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import template_printer
+from streamlog.cli.target import Target
 from streamlog.client import (
     ConsumerRecord,
     OffsetAtTime,
@@ -133,11 +134,10 @@ async def consume(
         output = Output()
         patch.setattr(sys, "stdout", output)
         patch.setattr("streamlog.cli.records.consuming.nobody_reads", lambda: False)
-        patch.setattr(
-            "streamlog.cli.places.last_records_on",
-            lambda _target, bounds, number: last_records(fake, bounds, number),
+        patch.setattr("streamlog.client.Consumer", lambda **_: nullcontext(fake))
+        reading = RangeConsumption(
+            fake, fake, Target(("nowhere:1",), "a test"), [TopicChoice("t", partitions)]
         )
-        reading = RangeConsumption(fake, fake, fake, [TopicChoice("t", partitions)])
         await reading.begin(parse_range("--from", place))
         printed = await reading.print(PRINTER, count)
     lines = output.buffer.getvalue().decode().splitlines()

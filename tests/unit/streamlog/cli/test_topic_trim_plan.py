@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.records.positions import Place
 from streamlog.cli.target import Target
 from streamlog.cli.topics.trim import new_starts
+from streamlog.model.places import Place
 
 
 async def planned(place: Place, partitions: list[int] | None = None) -> list[int]:

@@ -8,20 +8,17 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from streamlog.cli.remote import policy
-
-if TYPE_CHECKING:
-    from streamlog.cli.target import Target
-    from streamlog.client import Consumer, ConsumerRecord, TopicPartition
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.records import ConsumerRecord, TopicPartition
 
 POLL_MS: Final = 500
 RECORDS_AT_ONCE: Final = 5_000
 STEP_OFFSETS: Final = 1_000
 """How far to look further back at first, for the few records that holes stood for."""
 
-Bounds = Mapping["TopicPartition", tuple[int, int]]
+Bounds = Mapping[TopicPartition, tuple[int, int]]
 """Start and end, exclusive, of each partition."""
 
 
@@ -50,14 +47,6 @@ class BoundedReading:
         """Those before the end."""
         end = self._ends[pair]
         return [record for record in records if record.offset < end]
-
-
-async def last_records_on(target: Target, bounds: Bounds, count: int) -> dict[TopicPartition, int]:
-    """As `last_records`, for a command that reads nothing else."""
-    from streamlog.client import Consumer
-
-    async with Consumer(**target.connection(), policy=policy()) as consumer:
-        return await last_records(consumer, bounds, count)
 
 
 async def last_records(consumer: Consumer, bounds: Bounds, count: int) -> dict[TopicPartition, int]:

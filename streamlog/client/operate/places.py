@@ -1,0 +1,88 @@
+"""Where places lie in the logs of partitions, and what moving a group there would change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.consume.last_records import last_records
+from streamlog.client.operate.admin import Admin
+from streamlog.client.operate.group_views import GroupPartitionLag
+from streamlog.client.records import TopicPartition
+from streamlog.model.places import Place, clipped
+
+Offsets = dict[tuple[str, int], int]
+Bounds = Mapping[tuple[str, int], tuple[int, int]]
+"""Where logs begin and end, exclusive."""
+
+
+async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
+    """Where the logs begin and end now. Raises ClientError, ValueError."""
+    starts = await admin.list_offsets(pairs, "earliest")
+    ends = await admin.list_offsets(pairs, "latest")
+    return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
+
+
+async def offsets_at(
+    admin: Admin, consumer: Callable[[], Consumer], place: Place, bounds: Bounds
+) -> Offsets:
+    """The place in each log; an offset may lie outside of it. Raises ClientError."""
+    match place.kind:
+        case "start":
+            return {pair: start for pair, (start, _) in bounds.items()}
+        case "end":
+            return {pair: end for pair, (_, end) in bounds.items()}
+        case "time":
+            found = await admin.list_offsets(list(bounds), place.number)
+            # What came since the ends were asked for does not count.
+            return {pair: clipped(at.offset, bounds[pair]) for pair, at in found.items()}
+        case "last":
+            parts = {TopicPartition(*pair): each for pair, each in bounds.items()}
+            async with consumer() as reader:
+                last = await last_records(reader, parts, place.number)
+            return {(topic, partition): at for (topic, partition), at in last.items()}
+        case "offset":
+            return dict.fromkeys(bounds, place.number)
+
+
+def outside(wanted: Offsets, bounds: Bounds) -> list[str]:
+    """Names the offsets that are not in their logs."""
+    return [
+        f"{wanted[topic, partition]} of {topic}/{partition} (it has {start} to {end})"
+        for (topic, partition), (start, end) in bounds.items()
+        if not start <= wanted[topic, partition] <= end
+    ]
+
+
+def planned(
+    known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
+) -> list[dict[str, Any]]:
+    """A row a partition: where the group stands, and where it shall, within the log."""
+    committed = committed_offsets(known)
+    owners = {(each.topic, each.partition): each.member_id or None for each in known}
+    rows = []
+    for pair, at in wanted.items():
+        offset, new_offset = committed.get(pair), clipped(at, bounds[pair])
+        rows.append(
+            {
+                "topic": pair[0],
+                "partition": pair[1],
+                "member": owners.get(pair),
+                "offset": offset,
+                "new_offset": new_offset,
+                "change": None if offset is None else new_offset - offset,
+                "start": bounds[pair][0],
+                "end": bounds[pair][1],
+            }
+        )
+    return rows
+
+
+def committed_offsets(known: Iterable[GroupPartitionLag]) -> Offsets:
+    """Of the partitions that have one."""
+    return {
+        (each.topic, each.partition): each.committed.offset
+        for each in known
+        if each.committed is not None
+    }

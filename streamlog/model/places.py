@@ -1,0 +1,94 @@
+"""Places in a log as people write them: start, end, 42, -10, -15m, 2026-01-31, @1767225600000.
+
+The command line and the console read them here. What they pass:
+    field: The name of the option or input, for the error.
+    now_ms: What relative times count from.
+    zoned: Gives a zone to a time that was written without one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final, Literal
+
+OFFSET_MAX: Final = 2**63 - 1
+TIME_MS_MAX: Final = 253_402_300_799_999
+"""The end of the year 9999."""
+WORDS: Final[dict[str, Literal["start", "end"]]] = {
+    **dict.fromkeys(("start", "earliest", "beginning", "oldest"), "start"),
+    **dict.fromkeys(("end", "latest", "newest"), "end"),
+}
+_UNIT_MS: Final = {
+    "ms": 1,
+    "s": 1_000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+    "w": 604_800_000,
+}
+AGO: Final = re.compile(r"-((?:[0-9]{1,9}(?:ms|[smhdw]))+)")
+_PART: Final = re.compile(r"([0-9]+)(ms|[smhdw])")
+TIMES: Final = (
+    "-15m, -2h or -1d12h (so long ago), 2026-01-31, 2026-01-31T12:00 (local time; a Z or +02:00"
+    " behind it is its zone), @1767225600000 (Unix milliseconds) or @now"
+)
+PLACES: Final = (
+    "start, end, an offset, -N (the last N records of each partition) or a time; earliest, beginning"
+    f" and oldest are start, latest and newest are end; times are {TIMES}"
+)
+
+Zoned = Callable[[datetime], datetime]
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """`number` is an offset, a count of records before the end, or Unix milliseconds."""
+
+    kind: Literal["start", "end", "offset", "last", "time"]
+    number: int = 0
+
+
+def read_place(field: str, text: str, now_ms: int, zoned: Zoned) -> Place:
+    """Raises ValueError, which lists the forms."""
+    if text.lower() in WORDS:
+        return Place(WORDS[text.lower()])
+    if re.fullmatch(r"-?[0-9]{1,19}", text) and abs(int(text)) <= OFFSET_MAX:
+        return Place("last" if text.startswith("-") else "offset", abs(int(text)))
+    try:
+        return Place("time", read_time(field, text, now_ms, zoned))
+    except ValueError:
+        if text.startswith("@"):
+            raise
+        raise ValueError(f"{field} {text!r} is none of {PLACES}") from None
+
+
+def read_time(field: str, text: str, now_ms: int, zoned: Zoned) -> int:
+    """Unix milliseconds. Numbers need an @ before them: without it they are offsets.
+
+    Raises ValueError when it is no time that a log can have.
+    """
+    written = text.removeprefix("@")
+    found: int | None = None
+    if ago := AGO.fullmatch(written):
+        found = now_ms - sum(int(number) * _UNIT_MS[unit] for number, unit in _PART.findall(ago[1]))
+    elif text == "@now":
+        found = now_ms
+    elif re.fullmatch(r"[0-9]+", written):
+        found = int(written) if text.startswith("@") else None
+    else:
+        with suppress(ValueError, OverflowError):
+            moment = datetime.fromisoformat(written)
+            found = int((moment if moment.tzinfo else zoned(moment)).timestamp() * 1_000)
+    if found is None or not 0 <= found <= TIME_MS_MAX:
+        raise ValueError(f"{field} {text!r} is no time: {TIMES}")
+    return found
+
+
+def clipped(offset: int, bounds: tuple[int, int]) -> int:
+    """As far as the log reaches."""
+    start, end = bounds
+    return min(max(offset, start), end)

@@ -25,7 +25,7 @@ $(VENV)/.installed: pyproject.toml
 	  echo "error: no Python 3.11 or newer with venv is among: $(PYTHON);" \
 	    "apt-get install python3-venv, or make install PYTHON=/path/to/python" >&2; exit 1; }
 	$(BIN)/python -m pip install --quiet --upgrade 'pip>=25.1'
-	$(BIN)/python -m pip install --quiet --group dev --editable '.[server]'
+	$(BIN)/python -m pip install --quiet --group dev --editable '.[server,console,sqs]'
 	@touch $@
 
 # pip has tried this, too, but hides the notice when there is no compiler. Then it is tried each time.

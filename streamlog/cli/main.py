@@ -30,6 +30,7 @@ from streamlog.model.version import SOFTWARE
 COMMANDS: Final = {
     "server": "node.server",
     "dev": "node.dev",
+    "console": "console:COMMAND",
     "topic": "topics.commands:TOPIC",
     "produce": "records.produce",
     "consume": "records.consume",

@@ -72,6 +72,10 @@ def test_a_cluster_that_is_restarted_keeps_its_data(tmp_path: Path) -> None:
             greeting = until_greeted(process)
             assert f"127.0.0.1:{port}" in greeting
             assert f"127.0.0.1:{port + 1}" in greeting
+            console = re.match(r"Console: (http://127.0.0.1:\d+)\n", greeting)
+            assert console, greeting
+            with urllib.request.urlopen(f"{console[1]}/topics", timeout=TIMEOUT_S) as page:
+                assert (b">kept<" in page.read()) == (round_ == 1)
             kafka = re.findall(r"bootstrap.servers=127.0.0.1:(\d+),", greeting)
             socket.create_connection(("127.0.0.1", int(kafka[0])), TIMEOUT_S).close()
             for number in (2, 3):
@@ -157,7 +161,7 @@ def test_a_kept_cluster_says_how_it_is_started(tmp_path: Path) -> None:
     assert "--nodes 2" in told
     assert f"streamlog dev --data-dir {tmp_path}" in refused(tmp_path / "node-1", port, None)
     with dev(tmp_path, port + 4, None) as again:
-        assert until_greeted(again).startswith("2 nodes serving")
+        assert "\n2 nodes serving" in until_greeted(again)
 
 
 def test_directories_of_another_kind_are_refused(tmp_path: Path) -> None:
@@ -210,6 +214,8 @@ def test_a_secure_cluster_works_as_printed_and_stays_closed(tmp_path, user):
         greeting = until_greeted(process)
         commands = [line for line in greeting.splitlines() if "streamlog " in line]
         assert shell.sh(" && ".join(commands))[1].endswith("a record\n")
+        with urllib.request.urlopen(greeting.split()[1], timeout=TIMEOUT_S) as page:
+            assert "/login" in page.url, "the console must not use the admin's login"
         assert profiles.load(file).current == "mine"
         secrets = {path: path.read_text().strip() for path in data.glob("admin.*")}
         process.send_signal(signal.SIGTERM)

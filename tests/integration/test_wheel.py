@@ -294,7 +294,7 @@ def test_the_command_with_the_extra_works(server: Path) -> None:
 
 def test_every_module_finds_what_it_imports(server: Path) -> None:
     """Those of a node, too, which a program may run in itself; the user's modules stay his. Only
-    those for analysts and imports need further extras."""
+    those for analysts, imports and HTTP need further extras."""
     code = """
 import importlib, pkgutil
 import consumer_groups, replication
@@ -303,8 +303,8 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
     try:
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
-        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "uvicorn"), error
-        assert {"analytics", "arrow", "spark", "imports", "outbox", "sqs"} & {*module.name.split(".")}, module.name
+        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn"), error
+        assert {"analytics", "arrow", "spark", "imports", "outbox", "sqs", "console"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import shlex
 import signal
+import socket
 import tempfile
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from streamlog.cli.console import lacking_extra
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.node.dev_access import add_profile, provide_api_key, remove_profiles
 from streamlog.cli.node.kept_cluster import nodes_to_start, starts_secure
-from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
+from streamlog.cli.node.local_cluster import ADMIN, HOST, LocalCluster
 from streamlog.cli.options import examples, whole_number
 from streamlog.cli.output import counted
 from streamlog.model.settings.address import PORT_MAX
@@ -58,7 +61,7 @@ def register(application: typer.Typer) -> None:
                 metavar="PORT",
                 parser=whole_number(1, PORT_MAX - 2 * NODES_MAX),
                 help="Port of the first node; others follow, then those of their metrics, then"
-                " those for Kafka's clients.",
+                " those for Kafka's clients, then the console's.",
             ),
         ] = 9092,
         secure: Annotated[
@@ -70,7 +73,7 @@ def register(application: typer.Typer) -> None:
             ),
         ] = False,
     ) -> None:
-        """Run a cluster on this machine until Ctrl-C."""
+        """Run a cluster and its console here until Ctrl-C."""
         if data_dir is not None:
             directory = data_dir.resolve()
             count = nodes_to_start(directory, nodes) or NODES
@@ -109,9 +112,11 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
                 starting.result()
                 remove_profiles(cluster)
                 profile = add_profile(cluster) if secure else None
-                typer.echo(greeting(cluster, profile))
-                await watch(cluster, stop)
-                typer.echo("stopping")
+                async with AsyncExitStack() as stack:
+                    console = await serve_console(cluster, port + 3 * nodes, stack)
+                    typer.echo(f"{console}\n{greeting(cluster, profile)}")
+                    await watch(cluster, stop)
+                    typer.echo("stopping")
         finally:
             if profile:
                 remove_profiles(cluster)
@@ -121,6 +126,21 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
             await cluster.stop()
 
     process.run(main)
+
+
+async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
+    """Until the stack is left; on any free port if this one is taken. Returns a line about it."""
+    if lacking := lacking_extra():
+        return f"No console, because {lacking}"
+    from streamlog.console.server import serving
+
+    try:
+        listener = socket.create_server((HOST, port))
+    except (OSError, OverflowError):
+        listener = socket.create_server((HOST, 0))
+    await stack.enter_async_context(serving(listener, cluster.bootstrap, cluster.security))
+    login = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
+    return f"Console: http://{HOST}:{listener.getsockname()[1]}{login}"
 
 
 def greeting(cluster: LocalCluster, profile: str | None) -> str:

@@ -1,0 +1,191 @@
+"""The way of every request: the guard, the login, the page, and what is shown when that fails."""
+
+from __future__ import annotations
+
+from typing import Final
+from urllib.parse import parse_qsl
+
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
+from starlette.routing import Mount, Route
+from starlette.staticfiles import StaticFiles
+
+from streamlog.client import (
+    AuthenticationFailed,
+    ClientError,
+    GroupUnknown,
+    PermissionDenied,
+    QueueUnknown,
+    TopicUnknown,
+)
+from streamlog.console.guard import HEADERS, Guard
+from streamlog.console.pages import access, groups, overview, queues, records, topics
+from streamlog.console.rendering import url
+from streamlog.console.sessions import Sessions, new_cookie
+from streamlog.console.visit import Fields, Page, Visit
+
+PAGES: Final = {
+    path: page
+    for module in (overview, topics, records, groups, queues, access)
+    for path, page in module.PAGES.items()
+}
+FORM_BYTES_MAX: Final = 4 << 20
+LOGIN, LOGOUT = "/login", "/logout"
+
+
+class Refused(Exception):
+    """By the console itself, with an HTTP status."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+FAILURES: Final = (Refused, ClientError, ValueError, TimeoutError)
+"""What a visitor is told; anything else is a defect."""
+TITLES: Final = {
+    400: "That did not work",
+    403: "Not allowed",
+    404: "Not found",
+    413: "Too large",
+    503: "The cluster does not answer",
+}
+
+
+class Console:
+    """Args:
+    sessions: Of the cluster.
+    guard: Knows the console's names.
+    cookie_name: Browsers send a host's cookies to all its ports, so each console needs its own.
+    read_only: No form is taken but those to log in and out.
+    """
+
+    def __init__(
+        self, sessions: Sessions, guard: Guard, *, cookie_name: str, read_only: bool
+    ) -> None:
+        self._sessions, self._guard = sessions, guard
+        self._cookie_name, self._read_only = cookie_name, read_only
+        self.application = Starlette(
+            routes=[
+                Mount("/static", StaticFiles(packages=[("streamlog.console", "static")])),
+                Route("/{path:path}", self._answer, methods=["GET", "POST"]),
+            ]
+        )
+
+    async def _answer(self, request: Request) -> Response:
+        if not self._guard.knows_host(request.headers):
+            advice = "unknown host name; start the console with --allow-host NAME\n"
+            return PlainTextResponse(advice, 421, HEADERS)
+        cookie = request.cookies.get(self._cookie_name) or new_cookie()
+        session = await self._sessions.of(cookie)
+        query = Fields(request.query_params)
+        shown = {
+            "token": self._guard.token_of(cookie),
+            "read_only": self._read_only,
+            "is_logged_in": session is not self._sessions.anonymous,
+            "notice": session.notices.take(query["done"]),
+        }
+        visit = Visit(f"/{request.path_params['path']}", query, session, shown)
+        try:
+            response = await self._route(request, visit, cookie)
+        except AuthenticationFailed:
+            await self._sessions.log_out(cookie)
+            response = RedirectResponse(url(LOGIN, next=visit.here()), 303)
+        except FAILURES as error:
+            status = _status_of(error)
+            response = visit.page("error.html", title=TITLES[status], failure=error, status=status)
+            response.status_code = status
+        if self._cookie_name not in request.cookies:
+            self._set_cookie(request, response, cookie)
+        response.headers.update(HEADERS)
+        return response
+
+    async def _route(self, request: Request, visit: Visit, cookie: str) -> Response:
+        is_post = request.method == "POST"
+        if is_post:
+            visit.form = await _form_of(request)
+            if not self._guard.is_genuine(request.headers, cookie, visit.form["token"]):
+                raise Refused(
+                    403,
+                    "this form is from another site, or from before the console was started;"
+                    " nothing was done. Open the page again.",
+                )
+        if visit.path == LOGIN:
+            return await self._log_in(request, visit, cookie) if is_post else _login_page(visit)
+        if visit.path == LOGOUT and is_post:
+            await self._sessions.log_out(cookie)
+            return RedirectResponse(LOGIN, 303)
+        if is_post and self._read_only:
+            raise Refused(403, "this console is read-only; nothing was done")
+        if (page := PAGES.get(visit.path)) is None:
+            raise Refused(404, f"there is no page {visit.path}")
+        # Asked each time: who has lost their login must not see what surveys have kept.
+        visit.shown["identity"] = await visit.admin.who_am_i()
+        return await _act(page, visit) if is_post else await page.show(visit)
+
+    async def _log_in(self, request: Request, visit: Visit, cookie: str) -> Response:
+        form = visit.form
+        try:
+            new = await self._sessions.log_in(form["user"], form["password"], form["key"])
+        except (ClientError, ValueError) as error:
+            visit.shown["error"] = error
+            response = _login_page(visit)
+            response.status_code = _status_of(error)
+            return response
+        await self._sessions.log_out(cookie)
+        wanted = visit.query["next"]
+        response = RedirectResponse(wanted if wanted.partition("?")[0] in PAGES else "/", 303)
+        self._set_cookie(request, response, new)
+        return response
+
+    def _set_cookie(self, request: Request, response: Response, cookie: str) -> None:
+        # Behind a proxy that ends TLS, only the browser's Origin tells of it.
+        secure = request.url.scheme == "https" or request.headers.get("origin", "")[:6] == "https:"
+        # Lax: a link in an alert must open its page. No GET changes anything.
+        response.set_cookie(self._cookie_name, cookie, httponly=True, samesite="lax", secure=secure)
+
+
+def _login_page(visit: Visit) -> Response:
+    return visit.page("login.html")
+
+
+async def _act(page: Page, visit: Visit) -> Response:
+    if (action := page.actions.get(visit.form["action"])) is None:
+        raise Refused(400, f"this page has no action {visit.form['action']!r}")
+    try:
+        return await action(visit)
+    except FAILURES as error:
+        visit.shown["error"] = error
+        response = await page.show(visit)
+        response.status_code = _status_of(error)
+        return response
+    finally:
+        visit.session.surveys.forget()
+
+
+async def _form_of(request: Request) -> Fields:
+    body = bytearray()
+    try:
+        async for part in request.stream():
+            body += part
+            if len(body) > FORM_BYTES_MAX:
+                raise Refused(413, f"a form may have {FORM_BYTES_MAX >> 20} MiB")
+    except ClientDisconnect:
+        raise Refused(400, "the form was cut off") from None
+    fields = parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=200)
+    return Fields((name, text.replace("\r\n", "\n")) for name, text in fields)
+
+
+def _status_of(error: Exception) -> int:
+    match error:
+        case Refused():
+            return error.status
+        case PermissionDenied() | AuthenticationFailed():
+            return 403
+        case TopicUnknown() | GroupUnknown() | QueueUnknown():
+            return 404
+        case TimeoutError() | ClientError(retriable=True):
+            return 503
+        case _:
+            return 400

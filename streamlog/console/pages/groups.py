@@ -1,0 +1,121 @@
+"""Consumer groups: their lag, the record that one waits at, and a reset with a preview."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from starlette.responses import Response
+
+from streamlog.client import ConsumerRecord, GroupDescription, GroupPartitionLag, TopicPartition
+from streamlog.client.operate.places import bounds_of, offsets_at, outside, planned
+from streamlog.console.charts import COUNT, SECONDS, chart, combined
+from streamlog.console.cluster import by_lag, lags_of
+from streamlog.console.rendering import counted
+from streamlog.console.search import consumer_of, record_at
+from streamlog.console.visit import Page, Visit
+
+
+async def group_list(visit: Visit) -> Response:
+    """The one that is furthest behind comes first."""
+    groups = visit.matching(await visit.admin.list_groups(), lambda group: group.name)
+    survey = await lags_of(visit)
+    lags = survey.value or {}
+    if visit.query["sort"] == "records":
+        groups.sort(key=lambda group: by_lag(lags.get(group.name))[1])
+    elif visit.query["sort"] != "name":
+        groups.sort(key=lambda group: by_lag(lags.get(group.name)))
+    most = max((lag.records or 0 for lag in lags.values()), default=0)
+    return visit.page("groups.html", groups=visit.paged(groups), lags=lags, most=most)
+
+
+async def one_group(visit: Visit) -> Response:
+    """Partitions with the oldest unread records first."""
+    name = visit.query["group"]
+    group = await visit.admin.describe_group(name)
+    partitions = sorted(group.partitions, key=lambda each: -(each.lag_seconds or 0))
+    worst = next((each for each in partitions if each.lag_records), None)
+    place = worst and (worst.topic, worst.partition, worst.committed and worst.committed.offset)
+    history, oldest = await asyncio.gather(
+        visit.survey(("lag", name), lambda: visit.admin.metric_history(group=name)),
+        visit.survey(("unread", name, place), lambda: _oldest_unread(visit, worst)),
+    )
+    charts = {
+        title: chart({"Lag": combined(history.value or [], series, max)}, scale)
+        for title, series, scale in (
+            ("Lag in records", "lag_records", COUNT),
+            ("Lag in time", "lag_seconds", SECONDS),
+        )
+    }
+    return visit.page(
+        "group.html",
+        group=group,
+        partitions=visit.paged(partitions),
+        most=max((each.lag_records or 0 for each in partitions), default=0),
+        worst=worst,
+        oldest=oldest,
+        history=history,
+        charts=charts,
+    )
+
+
+async def preview_reset(visit: Visit) -> Response:
+    """With `to`, what would change. Its form carries these very offsets, so what is done is what was
+    seen, however the logs grow meanwhile."""
+    group = await visit.admin.describe_group(visit.query["group"], lag=False)
+    changes, problem = None, None
+    if visit.query["to"]:
+        try:
+            changes = await _changes(visit, group)
+        except ValueError as error:
+            problem = error
+    return visit.page(
+        "group_reset.html",
+        group=group,
+        topics=list(dict.fromkeys(each.topic for each in group.partitions)),
+        changes=changes,
+        shown=visit.paged(changes or []),
+        problem=problem,
+    )
+
+
+async def reset(visit: Visit) -> Response:
+    """To `offsets`: words of TOPIC/PARTITION/OFFSET."""
+    name = visit.query["group"]
+    places = (word.split("/") for word in visit.form["offsets"].split())
+    offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in places}
+    await visit.admin.reset_group_offsets(name, offsets)
+    told = f"The group was reset in {counted(len(offsets), 'partition')}."
+    return visit.done(told, "/group", group=name)
+
+
+async def _oldest_unread(visit: Visit, lag: GroupPartitionLag | None) -> ConsumerRecord | None:
+    if lag is None or lag.committed is None or lag.end_offset is None:
+        return None
+    offsets = range(max(lag.committed.offset, lag.start_offset or 0), lag.end_offset)
+    return await record_at(visit.client, TopicPartition(lag.topic, lag.partition), offsets)
+
+
+async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]]:
+    topic, number = visit.query["topic"], visit.query.number("partition")
+    place = visit.query.place("to")
+    pairs = [
+        (each.topic, each.partition)
+        for each in group.partitions
+        if topic in ("", each.topic) and number in (None, each.partition)
+    ]
+    if not pairs:
+        raise ValueError("the group reads no such partition, and has committed nothing there")
+    bounds = await bounds_of(visit.admin, pairs)
+    wanted = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
+    if refused := outside(wanted, bounds):
+        raise ValueError(f"out of range: offset {refused[0]}")
+    rows = planned(group.partitions, bounds, wanted)
+    return [row for row in rows if row["offset"] != row["new_offset"]]
+
+
+PAGES: Final = {
+    "/groups": Page(group_list),
+    "/group": Page(one_group),
+    "/group/reset": Page(preview_reset, {"reset": reset}),
+}

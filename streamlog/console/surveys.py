@@ -1,0 +1,102 @@
+"""Questions whose cost grows with the cluster. They run beside the pages, which show the last answer.
+
+A survey is asked again only when somebody looks, and rests ten times as long as it took: an open tab
+can not keep the nodes busy. Each session has its own, since each user may see other things.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Hashable
+from math import inf
+from typing import Any, Final, Generic, TypeVar
+
+from streamlog.client import ClientError
+
+T = TypeVar("T")
+
+SURVEYS_MAX: Final = 48
+"""Of a session; the one that was looked at longest ago goes."""
+TIMEOUT_S: Final = 30
+REST_FACTOR: Final = 10
+REST_S_MIN, REST_S_MAX = 1.0, 30.0
+SHOWN_S_MAX: Final = 120
+"""An older answer is not shown while the next one is awaited."""
+
+
+class Survey(Generic[T]):
+    """The last answer to one question: a `value`, an `error`, or neither yet."""
+
+    def __init__(self) -> None:
+        self.value: T | None = None
+        self.error: Exception | None = None
+        self.task: asyncio.Task[None] | None = None
+        self._took_s = 0.0
+        self._answered_s = -inf
+
+    @property
+    def _is_running(self) -> bool:
+        """A newer answer is on its way."""
+        return self.task is not None and not self.task.done()
+
+    @property
+    def is_pending(self) -> bool:
+        """Who looks again soon will see something else."""
+        return self._is_running or self._answered_s == -inf
+
+    async def look(self, ask: Callable[[], Awaitable[T]], wait_s: float) -> None:
+        """Ask again if it is time, and wait so long for the answer, unless the last one took longer."""
+        age_s = time.monotonic() - self._answered_s
+        rest_s = min(max(REST_S_MIN, REST_FACTOR * self._took_s), REST_S_MAX)
+        if age_s > SHOWN_S_MAX:
+            self.value = self.error = None
+        if not self._is_running and age_s > (REST_S_MIN if self.error else rest_s):
+            self.task = asyncio.create_task(self._run(ask))
+        if self.task is not None and self._is_running and self._took_s < wait_s:
+            await asyncio.wait([self.task], timeout=wait_s)
+        if self.task is not None and self.task.done() and not self.task.cancelled():
+            self.task.result()  # A defect is not hidden.
+
+    async def _run(self, ask: Callable[[], Awaitable[T]]) -> None:
+        begun_s = time.monotonic()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                self.value, self.error = await ask(), None
+        except (ClientError, ValueError) as error:
+            self.value, self.error = None, error
+        except TimeoutError:
+            self.value, self.error = None, TimeoutError(f"no answer within {TIMEOUT_S} s")
+        self._answered_s = time.monotonic()
+        self._took_s = self._answered_s - begun_s
+
+
+class Surveys:
+    """Those of one session, by a key that says all that the question depends on."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[Hashable, Survey[Any]] = {}
+        self._cancelled: set[asyncio.Task[None]] = set()
+
+    def of(self, key: Hashable) -> Survey[Any]:
+        """The one that there is, or a new one."""
+        survey = self._by_key[key] = self._by_key.pop(key, None) or Survey()
+        if len(self._by_key) > SURVEYS_MAX:
+            self._drop(next(iter(self._by_key)))
+        return survey
+
+    def forget(self) -> None:
+        """After a change, which the next page must show."""
+        for key in list(self._by_key):
+            self._drop(key)
+
+    async def close(self) -> None:
+        """End all that run."""
+        self.forget()
+        await asyncio.gather(*self._cancelled, return_exceptions=True)
+
+    def _drop(self, key: Hashable) -> None:
+        task = self._by_key.pop(key).task
+        if task is not None and task.cancel():
+            self._cancelled.add(task)
+            task.add_done_callback(self._cancelled.discard)

@@ -1,0 +1,95 @@
+"""The bytes of records for people: as JSON, text or hex. All results are plain text, never markup."""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from typing import Final
+
+PREVIEW_BYTES: Final = 200
+SHOWN_BYTES_MAX: Final = 64 * 1_024
+HEX_BYTES_MAX: Final = 8 * 1_024
+INDENT_LEVELS_MAX: Final = 16
+_TOKEN: Final = re.compile(
+    r'(?P<string>"(?:[^"\\]|\\.)*")(?P<name>\s*:)?|(?P<empty>\{\s*\}|\[\s*\])|(?P<open>[{\[])'
+    r"|(?P<close>[}\]])|(?P<comma>,)|(?P<literal>[^\s,\]}]+)"
+)
+_LAYOUT: Final = str.maketrans("\n\r\t", "   ")
+
+
+def preview(data: bytes | None) -> str | None:
+    """The beginning, in one line: as text, or as hex if it is none."""
+    if data is None:
+        return None
+    begin = data[:PREVIEW_BYTES]
+    text = _decoded(begin)
+    line = begin.hex(" ") if text is None else _visible(text.translate(_LAYOUT))
+    return line + "…" * (len(data) > PREVIEW_BYTES)
+
+
+def is_text(data: bytes) -> bool:
+    """Whether `as_text` suits it better than `as_hex`."""
+    return _decoded(data[:SHOWN_BYTES_MAX]) is not None
+
+
+def as_text(data: bytes) -> str:
+    """Up to SHOWN_BYTES_MAX, with escapes for what is no UTF-8 or can not be seen."""
+    return _visible(data[:SHOWN_BYTES_MAX].decode(errors="backslashreplace"))
+
+
+def as_hex(data: bytes) -> str:
+    """Up to HEX_BYTES_MAX, sixteen a line."""
+    lines = []
+    for start in range(0, min(len(data), HEX_BYTES_MAX), 16):
+        part = data[start : start + 16]
+        letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
+        lines.append(f"{start:06x}  {part.hex(' '):47}  {letters}")
+    return "\n".join(lines)
+
+
+def as_json(data: bytes) -> list[tuple[str, str]] | None:
+    """Indented, as pairs of kind and text; None: it is no JSON, or longer than SHOWN_BYTES_MAX.
+
+    Only the spaces change: long numbers, escapes and repeated names stay as they were written.
+    """
+    if len(data) > SHOWN_BYTES_MAX:
+        return None
+    try:
+        text = data.decode()
+        json.loads(text, parse_int=str)
+    except (ValueError, RecursionError):
+        return None
+    parts, depth = [], 0
+    for token in _TOKEN.finditer(text):
+        kind = token.lastgroup or ""
+        depth += (kind == "open") - (kind == "close")
+        line = "\n" + "  " * min(depth, INDENT_LEVELS_MAX)
+        match kind:
+            case "name":
+                parts += [("name", _visible(token["string"])), ("", ": ")]
+            case "open" | "comma":
+                parts.append(("", token[0] + line))
+            case "close":
+                parts.append(("", line + token[0]))
+            case "empty":
+                parts.append(("", token[0][0] + token[0][-1]))
+            case _:
+                parts.append((kind, _visible(token[0])))
+    return parts
+
+
+def _decoded(begin: bytes) -> str | None:
+    """None: it is binary. A character may be cut at the end."""
+    try:
+        text = codecs.getincrementaldecoder("utf-8")().decode(begin)
+    except UnicodeDecodeError:
+        return None
+    return None if "\0" in text or (begin and not text) else text
+
+
+def _visible(text: str) -> str:
+    """Control characters could hide text, or turn it around."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() or c in "\n\t" else ascii(c)[1:-1] for c in text)

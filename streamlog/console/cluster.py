@@ -87,7 +87,9 @@ async def _storage(admin: Admin) -> Storage:
                 stored.replicas += 1
                 if replica.role == "leader":
                     stored.leaders += 1
-                    stored.offsets += replica.committed_end_offset - replica.start_offset
+                    # Offset 0 is a control batch: an empty topic must not seem to have records.
+                    first = max(1, replica.start_offset)
+                    stored.offsets += max(0, replica.committed_end_offset - first)
     return storage
 
 

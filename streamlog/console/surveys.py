@@ -1,7 +1,8 @@
 """Questions whose cost grows with the cluster. They run beside the pages, which show the last answer.
 
-A survey is asked again only when somebody looks, and rests ten times as long as it took: an open tab
-can not keep the nodes busy. Each session has its own, since each user may see other things.
+A survey is asked again only when somebody looks, and rests ten times the processor time that it took: an
+open tab can not keep the nodes busy, and waiting for a dead node is no reason to rest.
+Each session has its own, since each user may see other things.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Survey(Generic[T]):
         self.value: T | None = None
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
-        self._took_s = 0.0
+        self._took_s = self._rest_s = 0.0
         self._answered_s = -inf
 
     @property
@@ -48,10 +49,9 @@ class Survey(Generic[T]):
     async def look(self, ask: Callable[[], Awaitable[T]], wait_s: float) -> None:
         """Ask again if it is time, and wait so long for the answer, unless the last one took longer."""
         age_s = time.monotonic() - self._answered_s
-        rest_s = min(max(REST_S_MIN, REST_FACTOR * self._took_s), REST_S_MAX)
         if age_s > SHOWN_S_MAX:
             self.value = self.error = None
-        if not self._is_running and age_s > (REST_S_MIN if self.error else rest_s):
+        if not self._is_running and age_s > self._rest_s:
             self.task = asyncio.create_task(self._run(ask))
         if self.task is not None and self._is_running and self._took_s < wait_s:
             await asyncio.wait([self.task], timeout=wait_s)
@@ -59,7 +59,7 @@ class Survey(Generic[T]):
             self.task.result()  # A defect is not hidden.
 
     async def _run(self, ask: Callable[[], Awaitable[T]]) -> None:
-        begun_s = time.monotonic()
+        begun_s, used_s = time.monotonic(), time.thread_time()
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 self.value, self.error = await ask(), None
@@ -69,6 +69,8 @@ class Survey(Generic[T]):
             self.value, self.error = None, TimeoutError(f"no answer within {TIMEOUT_S} s")
         self._answered_s = time.monotonic()
         self._took_s = self._answered_s - begun_s
+        cost_s = 0 if self.error else time.thread_time() - used_s
+        self._rest_s = min(max(REST_S_MIN, REST_FACTOR * cost_s), REST_S_MAX)
 
 
 class Surveys:
@@ -80,7 +82,8 @@ class Surveys:
 
     def of(self, key: Hashable) -> Survey[Any]:
         """The one that there is, or a new one."""
-        survey = self._by_key[key] = self._by_key.pop(key, None) or Survey()
+        survey = self._by_key.pop(key) if key in self._by_key else Survey[Any]()
+        self._by_key[key] = survey
         if len(self._by_key) > SURVEYS_MAX:
             self._drop(next(iter(self._by_key)))
         return survey

@@ -17,10 +17,13 @@ GROUPS_SHOWN: Final = 5
 
 async def overview(visit: Visit) -> Response:
     """Each part is a survey of its own: one that fails or is slow leaves the others."""
-    cluster, traffic, findings, storage, lags = await asyncio.gather(
-        visit.survey("cluster", visit.admin.describe_cluster),
+    cluster = await visit.survey("cluster", visit.admin.describe_cluster)
+    nodes = (
+        cluster.value and cluster.value.nodes
+    )  # "Healthy" is not kept beside a node that is down.
+    traffic, findings, storage, lags = await asyncio.gather(
         visit.survey("traffic", visit.admin.metric_history),
-        visit.survey("findings", lambda: diagnose(visit.client)),
+        visit.survey(("findings", nodes), lambda: diagnose(visit.client)),
         storage_of(visit),
         lags_of(visit),
     )

@@ -54,10 +54,11 @@ async def tail(visit: Visit) -> Response:
     topic = await visit.admin.describe_topic(visit.query["topic"])
     bounds = await bounds_of(visit.admin, _pairs(visit, topic))
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
-    before = visit.session.cursors.take(visit.query["cursor"]) or {}
+    before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
     async with asyncio.timeout(READ_S):
         found = await search(visit.client, new, _filter(visit), newest=True)
+    visit.session.cursors.take(visit.query["cursor"])
     return visit.page(
         "tail.html",
         topic=topic,

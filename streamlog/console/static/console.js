@@ -2,7 +2,8 @@
 // Everything else is links and forms. No markup is built here: it all comes escaped from the server.
 "use strict";
 
-const REFRESH_MS = { soon: 100, live: 5000 };
+const REFRESH_MS = 5000;
+const PENDING_MS = [50, 100, 200, 400, 800, 1000];
 const TAIL_MS = 1000;
 const TAIL_ROWS_MAX = 200;
 const STEP_MS = 10000;
@@ -65,7 +66,7 @@ function isInUse(part) {
   const selection = getSelection();
   return (
     (!selection.isCollapsed && selection.containsNode(part, true)) ||
-    one("[aria-expanded=true], .chart svg:hover, .chart svg:focus-visible, .record:hover, .record :focus", part)
+    one(":active, [aria-expanded=true], .chart svg:hover, .chart svg:focus-visible, .record:hover, .record :focus", part)
   );
 }
 
@@ -84,14 +85,15 @@ function replace(part, fresh) {
 
 async function keepFresh() {
   const main = one("main");
-  while (main.dataset.refresh) {
-    await pause(REFRESH_MS[main.dataset.refresh]);
+  for (let tries = 0; main.dataset.refresh; tries++) {
+    if (main.dataset.refresh === "live") tries = -1;
+    await pause(tries < 0 ? REFRESH_MS : (PENDING_MS[tries] ?? PENDING_MS.at(-1)));
     if (document.hidden) continue;
     const page = await load(location, { wait: 1 });
     if (page && one(".failure")) return location.reload();
     for (const part of page ? all("[data-live]") : []) {
       const fresh = page.getElementById(part.id);
-      if (fresh && !isInUse(part)) replace(part, fresh);
+      if (fresh && !fresh.isEqualNode(part) && !isInUse(part)) replace(part, fresh);
     }
     main.dataset.refresh = page ? one("main", page).dataset.refresh : "live";
   }
@@ -121,12 +123,13 @@ on("click", "#tail", async (button) => {
   one("#found").removeAttribute("data-live");
   one("#outcome").hidden = true;
   const list = one("#found .records");
-  if (new URL(location).searchParams.get("from")) list.replaceChildren(); // Those are oldest first.
+  const filter = Object.fromEntries(new FormData(button.form));
+  list.replaceChildren(); // What came between those and now would be missing unnoticed.
   let cursor = "";
   while (run === tailRuns) {
     // It rests while a record is open, which would move away, and while nobody looks.
     const rests = document.hidden || one("[aria-expanded=true]", list);
-    const page = !rests && (await load(button.dataset.url, { cursor }));
+    const page = !rests && (await load("/topic/tail", { ...filter, cursor }));
     if (page && run === tailRuns) {
       const rows = one("ol", page);
       cursor = rows.dataset.cursor;

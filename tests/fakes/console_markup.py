@@ -1,0 +1,47 @@
+"""Markup wherever a cluster keeps the text of others, and the pages that show it."""
+
+from __future__ import annotations
+
+import json
+
+from streamlog.client.sync import Client
+from streamlog.console.application import PAGES
+from tests.fakes.node_processes import until
+
+MARKUP = "\"'></textarea></title><img/src=x/onerror=alert(1)><x-planted>{{7*7}}"
+TOPIC = {"topic": "planted"}
+GROUP = {"group": f"../{MARKUP}"}
+SHOWN = [
+    ("/", {}),
+    ("/topics", {"q": MARKUP}),
+    ("/topic", TOPIC),
+    ("/topic", TOPIC | dict.fromkeys(("key", "value", "header", "from"), MARKUP)),
+    ("/topic", {"topic": MARKUP}),
+    ("/topic/groups", TOPIC),
+    ("/record", TOPIC),
+    ("/groups", {}),
+    ("/group", GROUP),
+    ("/group/reset", GROUP | {"to": "end"}),
+    ("/group/reset", GROUP | {"to": MARKUP}),
+    ("/queues", {"q": MARKUP}),
+    ("/queue", {"queue": "planted"}),
+    ("/users", {}),
+    ("/users/acls", {"q": MARKUP, "user": MARKUP, "type": "TOPIC"}),
+]
+"""Each of these has MARKUP in its text."""
+OTHERS = [(path, TOPIC | {"page": "1", "x": MARKUP}) for path in PAGES.keys() - dict(SHOWN)]
+
+
+def plant(client: Client) -> None:
+    """In a record, a group's name, a dead letter, a label and an API key."""
+    admin, data = client.admin(), MARKUP.encode()
+    admin.create_topic("planted", partitions=1)
+    admin.create_queue("planted", topic="planted", labels={"note": MARKUP})
+    value = json.dumps({MARKUP: MARKUP}).encode()
+    client.producer().send("planted", value, key=data, headers={MARKUP: data})
+    admin.reset_group_offsets(GROUP["group"], {("planted", 0): 0}, create=True)
+    with client.queue("planted") as queue:
+        queue.receive()[0].reject(MARKUP)
+    until(lambda: admin.list_dead_letters("planted"), "the dead letter is stored")
+    admin.create_user("planted", None)
+    admin.create_api_key("planted", description=MARKUP)

@@ -1,0 +1,321 @@
+"""The console of an open node, over HTTP. `tests/console` has what needs a browser."""
+
+from __future__ import annotations
+
+import html
+import random
+import re
+import socket
+import subprocess
+import sys
+from html.parser import HTMLParser
+
+import pytest
+
+from streamlog.client import Client as AsyncClient
+from streamlog.client import TopicPartition
+from streamlog.client.sync import Client
+from streamlog.console import search
+from streamlog.console.application import FORM_BYTES_MAX, PAGES
+from tests.fakes.console_markup import MARKUP, OTHERS, SHOWN, plant
+from tests.fakes.console_process import COMMAND, Visitor, console, text_of
+from tests.fakes.node_processes import free_addresses
+
+ACTIONS = [(path, action) for path, page in PAGES.items() for action in page.actions]
+
+
+@pytest.fixture(scope="module")
+def address(bootstrap):
+    with console(bootstrap, "--allow-host=Console.Example") as address:
+        yield address
+
+
+@pytest.fixture(scope="module")
+def client(bootstrap):
+    with Client(bootstrap) as client:
+        yield client
+
+
+@pytest.fixture
+def visitor(address):
+    with Visitor(address) as visitor:
+        yield visitor
+
+
+def fill(client, topic, count):
+    producer = client.producer()
+    for number in range(count):
+        headers = {"parity": b"odd" if number % 2 else b"even"}
+        key, value = b"k%d." % number, b"v%d." % number
+        producer.send_nowait(
+            topic, value, key=key, headers=headers, timestamp_ms=number * 1_000 + 1
+        )
+    producer.flush()
+
+
+def shown(response) -> list[int]:
+    """The numbers of the records of `fill`."""
+    return list(map(int, re.findall(r">v(\d+)\.<", response.text)))
+
+
+def field_in(response, pattern: str) -> str:
+    return html.unescape(re.findall(pattern, response.text)[0])
+
+
+def test_looking_changes_nothing(visitor, client):
+    before = client.admin().list_topics()
+    assert visitor.open("/queues").status_code == 200
+    assert client.admin().list_topics() == before
+
+
+def test_a_topic_is_created_changed_and_deleted(visitor, client):
+    admin, settings = client.admin(), "/topic/settings?topic=made"
+    refused = visitor.submit("/topics/new", action="create", name="made", partitions="many")
+    assert refused.status_code == 400
+    assert "partitions is 'many'; allowed is a whole number, 1 to 10000" in text_of(refused)
+    assert 'value="made"' in refused.text, "what was typed stays"
+    form = {"name": "made", "partitions": "2", "retention.ms": "12h"}
+    assert "made was created" in text_of(visitor.submit("/topics/new", action="create", **form))
+
+    admin.alter_topic(
+        "made", config={"segment.ms": "1h"}
+    )  # Somebody else, after the page was opened.
+    form = {"was:retention.ms": "12h", "retention.ms": "", "was:segment.ms": "", "segment.ms": ""}
+    form |= {"was:retention.bytes": "", "retention.bytes": "1 GiB"}
+    visitor.submit(settings, action="alter", **form)
+    visitor.submit(settings, action="add", partitions="3")
+    made = admin.describe_topic("made")
+    changed = {each.key: each.value for each in made.config if each.overridden}
+    assert changed == {"retention.bytes": str(1 << 30), "segment.ms": "3600000"}
+    assert len(made.partitions) == 3
+
+    assert visitor.submit(settings, action="delete", confirm="other").status_code == 400
+    assert "was deleted" in text_of(visitor.submit(settings, action="delete", confirm="made"))
+    assert visitor.open("/topic", topic="made").status_code == 404
+
+
+def test_a_record_is_produced_and_shown_in_each_form(visitor, client, topic):
+    form = f"/topic/produce?topic={topic}"
+    visitor.submit(form, action="produce", key="k", value='{"a":\r\n1}', headers="h=1=2\r\n")
+    visitor.submit(form, action="produce", form="hex", value="00 ff")
+    visitor.submit(form, action="produce", form="null", key="k")
+    for wrong in ({"form": "hex", "value": "0g"}, {"headers": "h"}, {"partition": "9"}):
+        assert visitor.submit(form, action="produce", **wrong).status_code == 400
+    records = list(client.read(topic))
+    assert [(each.key, each.value, each.headers) for each in records] == [
+        (b"k", b'{"a":\n1}', (("h", b"1=2"),)),
+        (None, b"\x00\xff", ()),
+        (b"k", None, ()),
+    ]
+    pages = [visitor.open("/record", topic=topic, offset=each.offset) for each in records]
+    assert [re.findall(r'value-\S+ value="(\w+)" checked', page.text) for page in pages] == [
+        ["json"],
+        ["hex"],
+        [],
+    ]
+    value = visitor.open("/record/value", topic=topic, offset=records[1].offset)
+    assert (value.content, value.headers["content-type"]) == (b"\0\xff", "application/octet-stream")
+    assert "has no record at offset 99" in visitor.read("/record", topic=topic, offset=99)
+
+
+def test_records_are_found_by_place_key_value_and_header(visitor, client, topic):
+    fill(client, topic, 400)
+    offset = list(client.read(topic))[7].offset
+
+    def found(**fields):
+        return shown(visitor.open("/topic", topic=topic, **fields))
+
+    newest = visitor.open("/topic", topic=topic)
+    assert shown(newest) == list(range(399, 349, -1))
+    assert found(cursor=field_in(newest, r'cursor=([\w-]+)">Older'))[0] == 349
+    assert found(**{"from": "start"}) == list(range(50))
+    assert found(**{"from": offset, "partition": 0})[0] == 7
+    assert found(**{"from": "1970-01-01T00:01"})[0] == 60
+    assert found(**{"from": "-2"}) == [398, 399]
+    assert found(key="k3.") == [3]
+    assert found(value="v12") == [*range(129, 119, -1), 12]
+    assert found(value="v12", header="parity=odd") == [129, 127, 125, 123, 121]
+    assert found(header="other") == []
+    assert "search again" in visitor.read("/topic", topic=topic, cursor="forgotten")
+    assert "is none of start, end" in visitor.read("/topic", topic=topic, **{"from": "noon"})
+    assert "0 to 0" in visitor.read("/topic", topic=topic, partition=1)
+
+
+@pytest.mark.parametrize("newest", [True, False])
+@pytest.mark.parametrize(("part", "search_s"), [(b"", 60), (b"7", 60), (b"77", 0)])
+async def test_the_pages_of_a_search_show_each_record_once(
+    bootstrap, topic, monkeypatch, newest, part, search_s
+):
+    """Also with timestamps in disorder, partitions of unequal length, and no time to search."""
+    monkeypatch.setattr(search, "SEARCH_S", search_s)
+    choose = random.Random(1)
+    async with AsyncClient(bootstrap) as client:
+        await client.admin().add_partitions(topic, 4)
+        producer = client.producer()
+        for number in range(700):
+            where, when = choose.choice([0, 0, 0, 1, 2]), choose.randint(1, 99)
+            producer.send_nowait(topic, b"%d" % number, partition=where, timestamp_ms=when)
+        await producer.flush()
+        wanted = [(r.partition, r.offset) async for r in client.read(topic) if part in r.value]
+        splits = await client.read(topic).splits()
+        remaining = {TopicPartition(topic, s.partition): range(s.start, s.end) for s in splits}
+        seen = []
+        while remaining:
+            found = await search.search(client, remaining, search.Filter(value=part), newest=newest)
+            assert len(found.rows) <= search.PAGE_RECORDS
+            seen += [(row.partition, row.offset) for row in found.rows]
+            remaining = found.remaining
+    by_partition = sorted(seen, key=lambda place: place[0], reverse=newest)
+    assert by_partition == sorted(wanted, reverse=newest)
+
+
+def test_the_tail_gives_one_page_however_much_came(visitor, client, topic):
+    def poll(before):
+        cursor = field_in(before, 'data-cursor="(.*?)"')
+        return visitor.open("/topic/tail", topic=topic, cursor=cursor)
+
+    fill(client, topic, 3)
+    first = visitor.open("/topic/tail", topic=topic)
+    fill(client, topic, 5_000)
+    flood = poll(first)
+    fill(client, topic, 2)
+    assert (shown(first), shown(flood)) == ([], list(range(4_999, 4_949, -1)))
+    assert "skipped about 4,950 records" in text_of(flood)
+    assert shown(poll(flood)) == [1, 0]
+
+
+def test_a_reset_does_what_its_preview_showed(visitor, client, topic):
+    admin, pair = client.admin(), (topic, 0)
+    fill(client, topic, 10)
+    admin.reset_group_offsets(topic, {pair: 0}, create=True)
+    end = admin.list_offsets([pair], "latest")[pair].offset
+    preview = visitor.open("/group/reset", group=topic, to="end")
+    assert admin.group_offsets(topic)[pair].offset == 0
+    fill(client, topic, 10)
+    offsets = field_in(preview, 'name="offsets" value="(.*?)"')
+    visitor.submit(str(preview.url), action="reset", offsets=offsets)
+    assert admin.group_offsets(topic)[pair].offset == end
+    assert "out of range: offset 999" in visitor.read("/group/reset", group=topic, to=999)
+    assert "there already" in visitor.read("/group/reset", group=topic, to=end)
+
+
+class Elements(HTMLParser):
+    def __init__(self, text: str) -> None:
+        super().__init__()
+        self.found: list[tuple[str, dict[str, str | None]]] = []
+        self.feed(text)
+
+    def handle_starttag(self, tag, attrs):
+        self.found.append((tag, dict(attrs)))
+
+
+def test_markup_stays_text_on_every_page(visitor, client):
+    plant(client)
+    answers = [visitor.open(path, **fields) for path, fields in SHOWN]
+    for answer in answers:
+        assert "x-planted" in text_of(answer), answer.url
+    answers += [visitor.open(path, **fields) for path, fields in OTHERS if path != "/record/value"]
+    typed = dict.fromkeys(("name", "value", "headers", "user", "entry", "role", "id"), MARKUP)
+    answers += [
+        visitor.submit(f"{path}?topic=planted&queue=planted", action=action, **typed)
+        for path, action in [*ACTIONS, ("/login", "")]
+    ]
+    for answer in answers:
+        assert answer.status_code < 500
+        assert "script-src 'self'" in answer.headers["content-security-policy"]
+        for tag, attributes in Elements(answer.text).found:
+            assert tag != "x-planted", answer.url
+            assert not any(name.startswith("on") or "<" in name for name in attributes), answer.url
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"origin": "http://elsewhere.example"},
+        {"origin": "http://127.0.0.1:1"},
+        {"origin": "null"},
+        {"sec-fetch-site": "cross-site"},
+        {"sec-fetch-site": "same-site"},
+    ],
+)
+def test_a_form_from_another_origin_is_refused_even_with_the_token(visitor, headers):
+    form = {"token": visitor.token, "action": "create", "name": "forged"}
+    assert visitor.post("/topics/new", data=form, headers=headers).status_code == 403
+    assert visitor.open("/topic", topic="forged").status_code == 404
+
+
+def test_every_form_needs_the_visitors_own_token(address, visitor):
+    with Visitor(address) as other:
+        for path, action in [*ACTIONS, ("/login", ""), ("/logout", "")]:
+            for token in ("", "é", other.token):
+                refused = visitor.post(path, data={"token": token, "action": action})
+                assert (refused.status_code, "another site" in refused.text) == (403, True), path
+    visitor.get("/topics/new", params={"token": visitor.token, "action": "create", "name": "got"})
+    assert visitor.open("/topic", topic="got").status_code == 404
+
+
+@pytest.mark.parametrize(
+    ("host", "status"),
+    [
+        ("rebound.example:8080", 421),
+        ("127.0.0.1.rebound.example", 421),
+        ("localhost.rebound.example", 421),
+        ("localhost:8080", 200),
+        ("[::1]:8080", 200),
+        ("[::1]", 200),
+        ("console.example", 200),
+    ],
+)
+def test_a_name_that_was_rebound_to_the_console_gets_nothing(visitor, host, status):
+    assert visitor.get("/topics", headers={"host": host}).status_code == status
+
+
+def test_careless_requests_are_told_what_is_wrong(visitor, topic):
+    assert visitor.get("/nowhere").status_code == 404
+    assert visitor.submit("/topics", action="unknown").status_code == 400
+    assert visitor.post("/topics/new", content=b"\xff").status_code == 400
+    assert visitor.post("/topics/new", content=b"a" * (FORM_BYTES_MAX + 1)).status_code == 413
+    names = ("page", "partition", "offset", "from", "to", "sort", "cursor", "done", "user", "path")
+    for path in PAGES:
+        assert visitor.open(path).status_code < 500, path
+        for text in ("-1", "9" * 19, "\0"):
+            fields = dict.fromkeys(names, text) | {"topic": topic, "wait": 1}
+            assert visitor.get(path, params=fields).status_code < 500, (path, text)
+
+
+def test_a_read_only_console_takes_no_form(bootstrap, client, topic):
+    fill(client, topic, 1)
+    client.admin().reset_group_offsets(topic, {(topic, 0): 0}, create=True)
+    client.admin().create_queue(topic, topic=topic)
+    with console(bootstrap, "--read-only") as address, Visitor(address) as visitor:
+        for path, action in ACTIONS:
+            refused = visitor.submit(f"{path}?topic={topic}", action=action, confirm=topic)
+            assert (refused.status_code, "is read-only" in refused.text) == (403, True), path
+        for path in PAGES:
+            page = visitor.open(path, topic=topic, group=topic, queue=topic, to="end")
+            assert page.status_code == 200, path
+            for form in re.findall('<form method="post".*?</form>', page.text, re.DOTALL):
+                assert not re.search("<button(?![^>]*disabled)", form), path
+    assert len(list(client.read(topic))) == 1
+
+
+def test_the_command_says_what_stands_in_its_way(tmp_path):
+    (nobody,) = free_addresses(1)
+
+    def told(*options, command=COMMAND):
+        arguments = [*command, "-b", nobody, "--bind=127.0.0.1:0", *options]
+        done = subprocess.run(arguments, capture_output=True, text=True, timeout=120, check=False)
+        assert (bool(done.returncode), done.stdout, done.stderr.count("\n")) == (True, "", 1)
+        return done.stderr
+
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        assert "choose another address" in told(f"--bind=127.0.0.1:{taken.getsockname()[1]}")
+    assert "not host:port" in told("--bind=8080")
+    assert "--ca-file" in told(f"--ca-file={tmp_path}/none")
+    assert "can not be used" in told(
+        *(f"--https-{n}-file={tmp_path}/none" for n in ("cert", "key"))
+    )
+    absent = (
+        "import sys; sys.modules['uvicorn'] = None; from streamlog.cli.main import main; main()"
+    )
+    assert "streamlog-platform[console]" in told(command=[sys.executable, "-c", absent, "console"])

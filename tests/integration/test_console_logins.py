@@ -1,0 +1,150 @@
+"""The console of a closed node: everybody is who they logged in as, and the node decides."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import uuid
+
+import pytest
+
+from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
+from streamlog.client import Acl, Operation, ResourceType, RoleMember, User
+from streamlog.client.sync import Client
+from streamlog.console import sessions
+from streamlog.console.application import PAGES
+from tests.fakes.console_process import Visitor, console, text_of
+from tests.fakes.node_processes import until
+
+PASSWORD = "correct horse"
+HIDDEN = {"topic": "hidden", "group": "hidden", "queue": "hidden"}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    cluster = LocalCluster(tmp_path_factory.mktemp("closed"), nodes=1, secure=True)
+    try:
+        asyncio.run(cluster.start())
+        yield cluster
+    finally:
+        cluster.kill_all()
+
+
+@pytest.fixture(scope="module")
+def admin(node):
+    with Client(node.bootstrap, security=node.security) as client:
+        admin = client.admin()
+        for name in ("public", "hidden"):
+            admin.create_topic(name, partitions=1)
+            client.producer().send(name, f"value of {name}".encode())
+        admin.reset_group_offsets("hidden", {("hidden", 0): 0}, create=True)
+        admin.alter_access(put=[Acl("Role:readers", Operation.READ, ResourceType.TOPIC, "public")])
+        yield admin
+
+
+@pytest.fixture(scope="module")
+def visit(node):
+    """Makes visitors of a console with HTTPS, which was started with the admin's login in reach."""
+    own = node.certs / "node-1"
+    https = f"--https-cert-file={own}/server.crt", f"--https-key-file={own}/server.key"
+    trust = ssl.create_default_context(cafile=node.ca_file)
+    with console(node.bootstrap, *https, **node.client_environment) as address:
+        yield lambda: Visitor(address, verify=trust)
+
+
+@pytest.fixture
+def reader(admin):
+    name = f"reader-{uuid.uuid4().hex[:8]}"
+    admin.create_user(name, PASSWORD, roles=["readers"])
+    return name
+
+
+def test_without_a_login_there_is_only_the_login_page(visit):
+    with visit() as visitor:
+        for path in PAGES:
+            assert visitor.get(path, params=HIDDEN).url.path == "/login", path
+        assert visitor.submit("/topics/new", action="create", name="new").url.path == "/login"
+        assert visitor.submit("/login", user=ADMIN, password="wrong").status_code == 403
+        assert visitor.submit("/login").status_code == 400
+
+
+def test_a_login_gets_a_new_cookie_and_leads_only_to_own_pages(visit, reader):
+    with visit() as visitor:
+        visitor.get("/login")
+        before = dict(visitor.cookies)
+        page = visitor.submit("/login?next=/topic%3Ftopic%3Dpublic", user=reader, password=PASSWORD)
+        assert page.url.raw_path == b"/topic?topic=public"
+        cookie = page.history[0].headers["set-cookie"]
+        assert {"HttpOnly", "Secure", "SameSite=lax"} <= set(cookie.split("; "))
+        assert dict(visitor.cookies) != before
+        form = {"token": visitor.token, "user": reader, "password": PASSWORD}
+        away = visitor.post("/login?next=//elsewhere.example", data=form, follow_redirects=False)
+        assert away.headers["location"] == "/"
+        logged_in = dict(visitor.cookies)
+        visitor.submit("/logout")
+        assert dict(visitor.cookies) == logged_in
+        assert visitor.get("/topics").url.path == "/login"
+
+
+def test_a_user_sees_and_does_only_what_the_node_allows(visit, node, admin, reader):
+    with visit() as boss, visit() as visitor:
+        boss.submit("/login", user=ADMIN, password=node.password_file.read_text().strip())
+        assert "value of hidden" in boss.read("/topic", topic="hidden")
+        assert "hidden" in boss.read("/")
+        visitor.submit("/login", user=reader, password=PASSWORD)
+        assert "value of public" in visitor.read("/topic", topic="public")
+        for path in ("/", "/topics", "/groups", "/queues"):
+            page = visitor.open(path)
+            assert (page.status_code, "hidden" in text_of(page)) == (200, False), path
+        for path in PAGES.keys() - {"/", "/topics", "/topics/new", "/groups", "/queues"}:
+            assert visitor.open(path, **HIDDEN).status_code == 403, path
+        for path, form in (
+            ("/topic/produce?topic=public", {"action": "produce"}),
+            ("/topic/settings?topic=public", {"action": "delete", "confirm": "public"}),
+            ("/users", {"action": "role", "member": reader, "role": "admin"}),
+        ):
+            assert visitor.submit(path, **form).status_code == 403, path
+
+
+def test_a_login_by_api_key_ends_with_its_user(visit, admin, reader):
+    with visit() as visitor:
+        visitor.submit("/login", key=admin.create_api_key(reader).token)
+        assert reader in visitor.read("/topic", topic="public")
+        admin.alter_access(remove=[User(reader)])
+        until(lambda: visitor.get("/topic?topic=public").url.path == "/login", "it is logged out")
+
+
+def test_users_roles_and_acls_are_managed(visit, node, admin):
+    name = f"made-{uuid.uuid4().hex[:8]}"
+    acl = Acl(f"User:{name}", Operation.WRITE, ResourceType.TOPIC, "pub", prefixed=True)
+    with visit() as boss:
+        boss.submit("/login", user=ADMIN, password=node.password_file.read_text().strip())
+        made = boss.submit("/users", action="create", name=name, password=PASSWORD, roles="a, b")
+        again = boss.submit("/users", action="create", name=name, password=PASSWORD)
+        assert (made.status_code, again.status_code, PASSWORD in again.text) == (200, 400, False)
+        boss.submit("/users", action="role", member=name, role="c")
+        boss.submit("/users", action="remove", entry=RoleMember("a", name).key)
+        form = {"principal": acl.principal, "operation": "WRITE", "type": "TOPIC", "name": "pub*"}
+        boss.submit("/users/acls", action="add", **form)
+        own = [each for each in admin.describe_access() if name in each.key]
+        assert {each.key for each in own} == {
+            each.key for each in (User(name), RoleMember("b", name), RoleMember("c", name), acl)
+        }
+        checked = boss.read("/users/acls", user=name, type="TOPIC", name="public")
+        assert f"write allowed {acl}" in checked
+        boss.submit("/users", action="remove", entry=User(name).key)
+        assert not [each for each in admin.describe_access() if name in each.key]
+        assert boss.submit("/users", action="remove", entry=User(ADMIN).key).status_code == 400
+
+
+async def test_sessions_end_with_age_and_beyond_their_number(node, monkeypatch):
+    monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
+    kept = sessions.Sessions(node.bootstrap, node.security)
+    password = node.password_file.read_text().strip()
+    first, second = [await kept.log_in(ADMIN, password, "") for _ in range(2)]
+    assert await kept.of(first) is kept.anonymous
+    session = await kept.of(second)
+    assert session is not kept.anonymous
+    session.ends_at_s -= sessions.LIFETIME_S
+    assert await kept.of(second) is kept.anonymous
+    await kept.close()

@@ -12,7 +12,7 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs wheels sanitize crash-states storm fuzz bench cluster clean
+  test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs test-console pictures wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -122,6 +122,12 @@ test-sqs: install  ## moto's suites, Celery and the AWS CLI judge the SQS gatewa
 	$(BIN)/pip --python $(VENV)/sqs/bin/python install --quiet --group sqs-clients --editable '.[server]'
 	test -f var/sqs/moto-5.2.7.tar.gz || $(BIN)/pip download --quiet --no-deps --no-binary moto --dest var/sqs moto==5.2.7
 	$(VENV)/sqs/bin/python -m pytest -p no:xdist -rR --reruns $(RERUNS) tests/sqs
+
+test-console: install  ## A browser walks through the console; needs Chromium (apt-get install chromium).
+	$(BIN)/pytest -p no:xdist -rR --reruns $(RERUNS) tests/console
+
+pictures: install  ## The pictures of the console in docs/pictures; needs Chromium, and five minutes of traffic.
+	$(BIN)/python -m tests.console.pictures
 
 wheels: install  ## Sources and wheels into dist/: compiled as far as this machine can, and a pure one.
 	deploy/wheels.sh $(BIN)

@@ -112,7 +112,9 @@ class Console:
                     " nothing was done. Open the page again.",
                 )
         if visit.path == LOGIN:
-            return await self._log_in(request, visit, cookie) if is_post else _login_page(visit)
+            return (
+                await self._log_in(request, visit, cookie) if is_post else visit.page("login.html")
+            )
         if visit.path == LOGOUT and is_post:
             await self._sessions.log_out(cookie)
             return RedirectResponse(LOGIN, 303)
@@ -129,8 +131,7 @@ class Console:
         try:
             new = await self._sessions.log_in(form["user"], form["password"], form["key"])
         except (ClientError, ValueError) as error:
-            visit.shown["error"] = error
-            response = _login_page(visit)
+            response = visit.page("login.html", refusal=error)
             response.status_code = _status_of(error)
             return response
         await self._sessions.log_out(cookie)
@@ -144,10 +145,6 @@ class Console:
         secure = request.url.scheme == "https" or request.headers.get("origin", "")[:6] == "https:"
         # Lax: a link in an alert must open its page. No GET changes anything.
         response.set_cookie(self._cookie_name, cookie, httponly=True, samesite="lax", secure=secure)
-
-
-def _login_page(visit: Visit) -> Response:
-    return visit.page("login.html")
 
 
 async def _act(page: Page, visit: Visit) -> Response:

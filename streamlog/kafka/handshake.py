@@ -13,7 +13,7 @@ the connection without an answer.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from replication.ports import Call, Clock
@@ -51,8 +51,16 @@ class Handshake:
     """Of one connection."""
 
     def __init__(
-        self, apis: Iterable[AnyApi], session: Session, logins: Logins, clock: Clock, *, tls: bool
+        self,
+        apis: Iterable[AnyApi],
+        session: Session,
+        logins: Logins,
+        clock: Clock,
+        refused: Callable[[str, str], None],
+        *,
+        tls: bool,
     ) -> None:
+        self._refused = refused
         self._session, self._logins, self._clock = session, logins, clock
         self._offered = [*scram.MECHANISMS, OAUTHBEARER, *([PLAIN] if tls else [])]
         self._challenge: Challenge | None = None
@@ -107,6 +115,7 @@ class Handshake:
         except StreamlogError as error:
             if error.reason.info.code != UNAUTHENTICATED:
                 raise
+            self._refused("Kafka/SaslAuthenticate", error.reason.name)
             self.refusal = error.message
             return SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, self.refusal)
         self.mechanism, self._challenge = "", None

@@ -52,6 +52,7 @@ class KafkaService:
             *share_apis(parts),
             *admin_apis(parts),
         ]
+        self._refused = parts.counters.refuse
         for api in self._apis:
             invariant(api.name in KAFKA_RULES, "an API has no rule", api=api.name)
         methods = {
@@ -86,7 +87,9 @@ class KafkaService:
     async def _serve(self, stream: ServerStream) -> None:
         call, access, shared = stream.call, self._access, self._shared
         session, tls = access.session(call), self._has_tls[call.listener]
-        handshake = Handshake(self._apis, session, access.logins, shared.clock, tls=tls)
+        handshake = Handshake(
+            self._apis, session, access.logins, shared.clock, self._refused, tls=tls
+        )
         framed = stream if isinstance(stream, FramedStream) else _ReadAhead(stream)
         connection = Connection(framed, session, handshake, shared)
         self._connections[connection] = None

@@ -27,7 +27,7 @@ from replication.types import NodeId
 from streamlog.cluster.problems import Problem
 from streamlog.model.histogram import Histogram
 from streamlog.server.metrics.samples import Samples
-from streamlog.server.metrics.sources import sample_counters, sample_member
+from streamlog.server.metrics.sources import sample_certificates, sample_counters, sample_member
 from streamlog.server.metrics.survey import Survey, take_survey
 from streamlog.server.node import Node
 from streamlog.server.readiness import Phase, Readiness, judge
@@ -102,6 +102,8 @@ class Operations:
         for problem in Problem:
             samples.number("streamlog_node_problems", problem in node.problems.open, problem)
         sample_counters(samples, node.counters)
+        if node.problems.security is not None:
+            sample_certificates(samples, node.problems.security())
         if member is not None and survey is not None:
             now_ms = self._clock.monotonic_ms()
             sample_member(samples, node.settings.now, member, survey, node.counters, now_ms)

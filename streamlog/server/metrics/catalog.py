@@ -152,6 +152,24 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 ("method", "reason"),
             ),
             MetricInfo(
+                "streamlog_logins_failed_total",
+                _C,
+                "Passwords, keys and tokens that were refused as wrong.",
+                "Grows: the event login_refused names user and address.",
+            ),
+            MetricInfo(
+                "streamlog_certificate_expiry_timestamp_seconds",
+                _G,
+                "When the first of the node's certificates expires, in Unix time; absent without any.",
+                "Renew before: afterwards neither clients nor nodes connect.",
+            ),
+            MetricInfo(
+                "streamlog_certificate_renewal_due",
+                _G,
+                "1 in the last 30 days of a certificate, or the last fifth of a short-lived one.",
+                "1: `streamlog certs renew`, or see why your tool did not.",
+            ),
+            MetricInfo(
                 "streamlog_quota_throttled_seconds_total",
                 _C,
                 "For how long users were held back, by the quota that they were over.",
@@ -388,6 +406,13 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 _G,
                 "Bytes of the replicas on this node, by topic; (metadata) is the metadata's log.",
                 "The largest are what shorter retention frees most from.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_topic_retention_seconds",
+                _G,
+                "retention.ms of the topics with replicas on this node; absent where it is unlimited.",
+                "Compare it with streamlog_group_lag_seconds.",
                 TOPIC,
             ),
             MetricInfo(

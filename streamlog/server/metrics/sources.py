@@ -14,7 +14,10 @@ from streamlog.broker.counters import BrokerCounters
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason
+from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
+from streamlog.model.settings.topic import UNLIMITED
 from streamlog.model.version import VERSION
 from streamlog.server.calls import CallCounters
 from streamlog.server.member import Member
@@ -32,8 +35,12 @@ def sample_counters(samples: Samples, counters: NodeCounters) -> None:
     samples.number("streamlog_connections_open", counters.connections)
     samples.number("streamlog_connections_limit", counters.connections_max)
     broker = counters.broker
+    failed_logins = 0
     for (method, reason), count in sorted(broker.refused.items()):
         samples.number("streamlog_node_errors_total", count, method, reason)
+        failed_logins += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
+    # Told from 0 on: Prometheus sees no increase in a series that begins with a burst.
+    samples.number("streamlog_logins_failed_total", failed_logins)
     samples.milliseconds("streamlog_produce_latency_seconds", broker.produce_ms)
     samples.milliseconds("streamlog_commit_latency_seconds", broker.commit_ms)
     samples.number("streamlog_fetch_disk_reads_total", broker.disk_fetches)
@@ -45,6 +52,13 @@ def sample_counters(samples: Samples, counters: NodeCounters) -> None:
         samples.number(
             "streamlog_fsync_failures_total", counters.disk.failures[operation], operation
         )
+
+
+def sample_certificates(samples: Samples, security: NodeSecurity) -> None:
+    """Nothing of a node without any."""
+    if expiry_ms := security.certificate_expires_at_ms:
+        samples.number("streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000)
+        samples.number("streamlog_certificate_renewal_due", security.renewal_due)
 
 
 def _sample_calls(samples: Samples, calls: CallCounters) -> None:
@@ -182,6 +196,8 @@ def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
             uses.append((topic.name, use))
+            if (kept_ms := topic.config.retention_ms) != UNLIMITED:
+                samples.number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)
     for name, use in uses:
         samples.number("streamlog_topic_disk_bytes", use.size_bytes, name)
         samples.number("streamlog_topic_segments", use.segments, name)

@@ -176,9 +176,9 @@ def test_what_was_written_and_read_is_told_by_the_nodes_that_did_it(world: World
         )
     families = {key[0] for metrics in nodes.values() for key in metrics}
     for name in METRICS:
-        # Those of groups and queues need some, and have tests of their own.
-        if not name.startswith(
-            ("streamlog_replication_partition_lag_records", "streamlog_group", "streamlog_queue_")
+        # Those of groups, queues and certificates need some, and have tests of their own.
+        if not name.removeprefix("streamlog_").startswith(
+            ("replication_partition_lag_records", "group", "queue_", "certificate_")
         ):
             assert {name, f"{name}_count"} & families, name
 

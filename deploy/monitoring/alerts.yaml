@@ -1,0 +1,237 @@
+# Alerting rules for Prometheus. Generated: change a copy.
+groups:
+  - name: streamlog-critical
+    rules:
+      - alert: StreamlogNodeDown
+        expr: 'up{job=~".*streamlog.*"} == 0'
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} does not answer.'
+          description: 'Start it; the end of its log says why it stopped. If it runs, check operations.bind and the network.'
+      - alert: StreamlogNoNodeScraped
+        expr: 'absent(up{job=~".*streamlog.*"})'
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus knows no node, so no other alert can fire.'
+          description: 'Scrape the nodes in a job with streamlog in its name.'
+      - alert: StreamlogNodeFailed
+        expr: 'streamlog_node_healthy == 0'
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot continue.'
+          description: 'Read the event `node_failed` in its log; replace the disk if it names one.'
+      - alert: StreamlogNodesCutOff
+        expr: 'max by (job) (streamlog_cluster_nodes - streamlog_cluster_live_nodes) > 0'
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Nodes of {{ $labels.job }} do not hear each other.'
+          description: '`streamlog cluster status` names them. If all run, look at the network between them.'
+      - alert: StreamlogNoMetadataLeader
+        expr: 'sum by (job) (streamlog_metadata_leader) != 1'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.job }} does not have exactly one leading controller: topics and users cannot be changed.'
+          description: 'Start a majority of the controllers. With two leaders, the job holds two clusters.'
+      - alert: StreamlogPartitionsWithoutLeader
+        expr: 'max by (job) (streamlog_partitions{state="without_leader"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Partitions of {{ $labels.job }} can be neither written nor read.'
+          description: 'A majority of their replicas is down or cut off: start the nodes that `streamlog cluster status` names.'
+      - alert: StreamlogReplicasFailed
+        expr: 'streamlog_partitions{state="failed"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Replicas on {{ $labels.instance }} have stopped, by damage or a defect.'
+          description: 'Read the errors in its log, then restart it.'
+      - alert: StreamlogDiskAlmostFull
+        expr: 'streamlog_disk_free_bytes < 2 * streamlog_disk_reserve_bytes'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} refuses records, or will soon: its disk is near the reserve.'
+          description: 'Add space, or shorten the retention of the largest topics.'
+      - alert: StreamlogQueueLosesMessages
+        expr: 'max by (job, queue) (increase(streamlog_queue_deleted_total[15m])) > 0'
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Messages of the queue {{ $labels.queue }} were deleted before they were done.'
+          description: 'Raise the retention of its topics, and add workers.'
+  - name: streamlog-warning
+    rules:
+      - alert: StreamlogNodeNotReady
+        expr: 'streamlog_node_ready == 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has not caught up.'
+          description: 'Its /readyz names the reasons. Restart no other node meanwhile.'
+      - alert: StreamlogNodeProblem
+        expr: 'streamlog_node_problems > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has the problem {{ $labels.problem }}.'
+          description: '`streamlog cluster status` says what to do.'
+      - alert: StreamlogNodeRestartsOften
+        expr: 'resets(streamlog_node_uptime_seconds[1h]) > 3'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} was started more than three times in an hour.'
+          description: 'The service manager''s log says why it ends; look for a limit on memory.'
+      - alert: StreamlogNodeLeftOutOfService
+        expr: 'max by (job, condition) (streamlog_cluster_node_conditions{condition!="active"}) > 0'
+        for: 1440m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A node of {{ $labels.job }} has had the condition {{ $labels.condition }} for a day.'
+          description: '`streamlog node list` names it: return it to service, or remove it.'
+      - alert: StreamlogUnderReplicated
+        expr: 'sum by (job) (streamlog_partitions_under_replicated) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The next failure may stop partitions of {{ $labels.job }}: replicas are down or far behind.'
+          description: '`streamlog cluster status` names the node.'
+      - alert: StreamlogElectionsFrequent
+        expr: 'sum_over_time((increase(streamlog_elections_started_total[5m]) > bool 0)[1h:5m]) > 4'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} began elections in more than four of the last twelve five-minute periods.'
+          description: 'Heartbeats get lost: look at the network and the load, or raise election.timeout.ms.'
+      - alert: StreamlogMovesStalled
+        expr: 'max by (job) (streamlog_cluster_moving_partitions) > 0 and sum by (job) (rate(streamlog_replication_copied_bytes_total[5m])) == 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Partitions of {{ $labels.job }} are moving, and nothing is copied.'
+          description: '`streamlog partition moves` says what they wait for.'
+      - alert: StreamlogDataDamaged
+        expr: 'streamlog_storage_damaged_ranges > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Damaged data on {{ $labels.instance }} is not being repaired.'
+          description: '`streamlog cluster status` names the partitions; start the nodes with their other replicas.'
+      - alert: StreamlogDiskFailing
+        expr: 'increase(streamlog_storage_damaged_ranges_found_total[1d]) > 3'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} found damaged data several times in a day.'
+          description: 'Replace its disk.'
+      - alert: StreamlogDiskFillingUp
+        expr: 'predict_linear(streamlog_disk_free_bytes[6h], 86400) < streamlog_disk_reserve_bytes'
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: 'At the rate of the last six hours, the disk of {{ $labels.instance }} is full within a day.'
+          description: 'Add space, or shorten the retention of the largest topics.'
+      - alert: StreamlogFsyncSlow
+        expr: 'histogram_quantile(0.99, rate(streamlog_fsync_seconds_bucket{operation="journal"}[5m])) > 0.064'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} delays acknowledgements.'
+          description: 'Give the node a faster disk, or one of its own.'
+      - alert: StreamlogJournalAlmostFull
+        expr: 'streamlog_journal_live_bytes > 0.7 * streamlog_journal_limit_bytes'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Checkpoints on {{ $labels.instance }} do not keep up: records are refused soon.'
+          description: 'Raise journal.files, or find what makes its disk slow.'
+      - alert: StreamlogEventLoopSlow
+        expr: 'histogram_quantile(0.99, rate(streamlog_event_loop_lag_seconds_bucket[5m])) > 0.128'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has more work than its core does.'
+          description: 'Give it a core of its own, or move partitions to other nodes.'
+      - alert: StreamlogRequestsFail
+        expr: 'sum by (job, instance, reason) (rate(streamlog_node_errors_total{reason=~"OVERLOADED|DISK_FULL|INTERNAL_ERROR"}[5m])) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps refusing clients with {{ $labels.reason }}.'
+          description: 'Its log has the details of an internal error; the others need room, or less load.'
+      - alert: StreamlogConnectionsNearLimit
+        expr: 'streamlog_connections_open / (streamlog_connections_limit > 0) > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} will soon refuse connections.'
+          description: 'Raise its limit on open files, or find the clients that connect for each call.'
+      - alert: StreamlogClockOff
+        expr: 'abs(streamlog_node_clock_ahead_seconds) > 1'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} differs from the others.'
+          description: 'Look after its NTP.'
+      - alert: StreamlogRetentionStopped
+        expr: 'streamlog_node_clock_certain == 0'
+        for: 120m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is not certain of the time and deletes nothing by age, so its disk fills.'
+          description: 'Set the clocks, and start the nodes that are down.'
+      - alert: StreamlogCertificateExpires
+        expr: 'streamlog_certificate_expiry_timestamp_seconds - time() < 14 * 86400 and streamlog_certificate_renewal_due == 1'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A certificate of {{ $labels.instance }} expires within 14 days.'
+          description: 'Run `streamlog certs renew` and copy the files; no node restarts.'
+      - alert: StreamlogLoginsFail
+        expr: 'sum by (job) (increase(streamlog_logins_failed_total[10m])) > 20'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'More than 20 logins to {{ $labels.job }} failed in ten minutes.'
+          description: 'The event `login_refused` names user and address: an old password, or somebody who guesses.'
+      - alert: StreamlogGroupLagNearRetention
+        expr: 'max by (job, group, topic) (streamlog_group_lag_seconds) > on (job, topic) group_left max by (job, topic) (streamlog_topic_retention_seconds) / 2'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The group {{ $labels.group }} is behind by half of the retention of {{ $labels.topic }}: records may go unread.'
+          description: 'Start or add members, or raise retention.ms; delete the group if nobody needs it.'
+      - alert: StreamlogGroupMembersStalled
+        expr: 'sum by (job) (streamlog_groups_members_stalled) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Consumers of {{ $labels.job }} hang, and keep their partitions.'
+          description: '`streamlog group describe` names them; see what their handlers wait for.'
+      - alert: StreamlogGroupPartitionsUnowned
+        expr: 'sum by (job) (streamlog_groups_partitions_unowned) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Nobody reads partitions that groups of {{ $labels.job }} subscribe to.'
+          description: '`streamlog group describe` tells who holds a rebalance up.'
+      - alert: StreamlogQueueNotWorked
+        expr: 'max by (job, queue) (streamlog_queue_messages{state="ready"}) > 0 and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Messages wait in the queue {{ $labels.queue }}, and none is acknowledged.'
+          description: 'Start workers. `streamlog queue describe` says whether it is paused, and why.'
+      - alert: StreamlogQueueDeadLetters
+        expr: 'max by (job, queue) (increase(streamlog_queue_dead_letters_total[1h])) > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The queue {{ $labels.queue }} has new dead letters.'
+          description: '`streamlog queue dlq list` shows their errors; mend the cause, then redrive them.'

@@ -1,0 +1,323 @@
+"""Every alert: when it fires, how urgent it is, and what to do.
+
+One list for Prometheus' rules, the dashboard and the page of alerts (`monitoring_documentation`).
+A cluster is a job of Prometheus, and a node an instance of it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+JOBS: Final = 'job=~".*streamlog.*"'
+"""Of a node that does not answer Prometheus knows nothing but its job."""
+
+
+class Severity(StrEnum):
+    """Who is told, and when."""
+
+    CRITICAL = "critical"
+    """Wake somebody: data is not served or is being lost, or one more failure does that."""
+    WARNING = "warning"
+    """On the next working day."""
+
+
+@dataclass(frozen=True, slots=True)
+class Alert:
+    """One rule."""
+
+    name: str
+    """Prometheus has it after "Streamlog"."""
+    expression: str
+    minutes: int
+    """For which it must hold."""
+    summary: str
+    """May name labels of the expression's result: {instance}."""
+    advice: str
+    see: str
+    """A page of the documents and a heading there."""
+
+
+def _p99(metric: str) -> str:
+    return f"histogram_quantile(0.99, rate({metric}[5m]))"
+
+
+_CRITICAL: Final = (
+    Alert(
+        "NodeDown",
+        f"up{{{JOBS}}} == 0",
+        2,
+        "{instance} does not answer.",
+        "Start it; the end of its log says why it stopped. If it runs, check operations.bind and"
+        " the network.",
+        "troubleshooting#a-node-ends-at-once",
+    ),
+    Alert(
+        "NoNodeScraped",
+        f"absent(up{{{JOBS}}})",
+        5,
+        "Prometheus knows no node, so no other alert can fire.",
+        "Scrape the nodes in a job with streamlog in its name.",
+        "alerts#set-up",
+    ),
+    Alert(
+        "NodeFailed",
+        "streamlog_node_healthy == 0",
+        0,
+        "{instance} cannot continue.",
+        "Read the event `node_failed` in its log; replace the disk if it names one.",
+        "troubleshooting#a-node-failed",
+    ),
+    Alert(
+        "NodesCutOff",
+        "max by (job) (streamlog_cluster_nodes - streamlog_cluster_live_nodes) > 0",
+        5,
+        "Nodes of {job} do not hear each other.",
+        "`streamlog cluster status` names them. If all run, look at the network between them.",
+        "troubleshooting#nodes-do-not-find-each-other",
+    ),
+    Alert(
+        "NoMetadataLeader",
+        "sum by (job) (streamlog_metadata_leader) != 1",
+        1,
+        "{job} does not have exactly one leading controller: topics and users cannot be changed.",
+        "Start a majority of the controllers. With two leaders, the job holds two clusters.",
+        "troubleshooting#leader_not_available-request_timed_out-metadata_unavailable",
+    ),
+    Alert(
+        "PartitionsWithoutLeader",
+        'max by (job) (streamlog_partitions{state="without_leader"}) > 0',
+        1,
+        "Partitions of {job} can be neither written nor read.",
+        "A majority of their replicas is down or cut off: start the nodes that"
+        " `streamlog cluster status` names.",
+        "troubleshooting#leader_not_available-request_timed_out-metadata_unavailable",
+    ),
+    Alert(
+        "ReplicasFailed",
+        'streamlog_partitions{state="failed"} > 0',
+        1,
+        "Replicas on {instance} have stopped, by damage or a defect.",
+        "Read the errors in its log, then restart it.",
+        "troubleshooting#a-replica-is-damaged-after-a-start",
+    ),
+    Alert(
+        "DiskAlmostFull",
+        "streamlog_disk_free_bytes < 2 * streamlog_disk_reserve_bytes",
+        1,
+        "{instance} refuses records, or will soon: its disk is near the reserve.",
+        "Add space, or shorten the retention of the largest topics.",
+        "troubleshooting#disk_full",
+    ),
+    Alert(
+        "QueueLosesMessages",
+        "max by (job, queue) (increase(streamlog_queue_deleted_total[15m])) > 0",
+        0,
+        "Messages of the queue {queue} were deleted before they were done.",
+        "Raise the retention of its topics, and add workers.",
+        "queues#limits",
+    ),
+)
+
+_WARNINGS: Final = (
+    Alert(
+        "NodeNotReady",
+        "streamlog_node_ready == 0",
+        10,
+        "{instance} has not caught up.",
+        "Its /readyz names the reasons. Restart no other node meanwhile.",
+        "troubleshooting#a-node-stays-not-ready-after-a-restart",
+    ),
+    Alert(
+        "NodeProblem",
+        "streamlog_node_problems > 0",
+        5,
+        "{instance} has the problem {problem}.",
+        "`streamlog cluster status` says what to do.",
+        "troubleshooting#while-it-runs",
+    ),
+    Alert(
+        "NodeRestartsOften",
+        "resets(streamlog_node_uptime_seconds[1h]) > 3",
+        0,
+        "{instance} was started more than three times in an hour.",
+        "The service manager's log says why it ends; look for a limit on memory.",
+        "troubleshooting#a-node-failed",
+    ),
+    Alert(
+        "NodeLeftOutOfService",
+        'max by (job, condition) (streamlog_cluster_node_conditions{condition!="active"}) > 0',
+        24 * 60,
+        "A node of {job} has had the condition {condition} for a day.",
+        "`streamlog node list` names it: return it to service, or remove it.",
+        "operations#restart-nodes",
+    ),
+    Alert(
+        "UnderReplicated",
+        "sum by (job) (streamlog_partitions_under_replicated) > 0",
+        10,
+        "The next failure may stop partitions of {job}: replicas are down or far behind.",
+        "`streamlog cluster status` names the node.",
+        "troubleshooting#streamlog_partitions_under_replicated-stays-above-0",
+    ),
+    Alert(
+        "ElectionsFrequent",
+        "sum_over_time((increase(streamlog_elections_started_total[5m]) > bool 0)[1h:5m]) > 4",
+        0,
+        "{instance} began elections in more than four of the last twelve five-minute periods.",
+        "Heartbeats get lost: look at the network and the load, or raise election.timeout.ms.",
+        "troubleshooting#elections-without-failures",
+    ),
+    Alert(
+        "MovesStalled",
+        "max by (job) (streamlog_cluster_moving_partitions) > 0"
+        " and sum by (job) (rate(streamlog_replication_copied_bytes_total[5m])) == 0",
+        15,
+        "Partitions of {job} are moving, and nothing is copied.",
+        "`streamlog partition moves` says what they wait for.",
+        "troubleshooting#a-move-does-not-end",
+    ),
+    Alert(
+        "DataDamaged",
+        "streamlog_storage_damaged_ranges > 0",
+        10,
+        "Damaged data on {instance} is not being repaired.",
+        "`streamlog cluster status` names the partitions; start the nodes with their other replicas.",
+        "operations#damaged-data",
+    ),
+    Alert(
+        "DiskFailing",
+        "increase(streamlog_storage_damaged_ranges_found_total[1d]) > 3",
+        0,
+        "{instance} found damaged data several times in a day.",
+        "Replace its disk.",
+        "operations#replace-a-dead-node-or-a-lost-disk",
+    ),
+    Alert(
+        "DiskFillingUp",
+        "predict_linear(streamlog_disk_free_bytes[6h], 86400) < streamlog_disk_reserve_bytes",
+        60,
+        "At the rate of the last six hours, the disk of {instance} is full within a day.",
+        "Add space, or shorten the retention of the largest topics.",
+        "operations#disk-space",
+    ),
+    Alert(
+        "FsyncSlow",
+        _p99('streamlog_fsync_seconds_bucket{operation="journal"}') + " > 0.064",
+        10,
+        "The disk of {instance} delays acknowledgements.",
+        "Give the node a faster disk, or one of its own.",
+        "troubleshooting#every-acknowledgement-takes-long",
+    ),
+    Alert(
+        "JournalAlmostFull",
+        "streamlog_journal_live_bytes > 0.7 * streamlog_journal_limit_bytes",
+        5,
+        "Checkpoints on {instance} do not keep up: records are refused soon.",
+        "Raise journal.files, or find what makes its disk slow.",
+        "troubleshooting#overloaded-or-produce-gets-slow-under-load",
+    ),
+    Alert(
+        "EventLoopSlow",
+        _p99("streamlog_event_loop_lag_seconds_bucket") + " > 0.128",
+        10,
+        "{instance} has more work than its core does.",
+        "Give it a core of its own, or move partitions to other nodes.",
+        "operations#move-partitions-and-leaders",
+    ),
+    Alert(
+        "RequestsFail",
+        "sum by (job, instance, reason) (rate("
+        'streamlog_node_errors_total{reason=~"OVERLOADED|DISK_FULL|INTERNAL_ERROR"}[5m])) > 0',
+        10,
+        "{instance} keeps refusing clients with {reason}.",
+        "Its log has the details of an internal error; the others need room, or less load.",
+        "troubleshooting#writing",
+    ),
+    Alert(
+        "ConnectionsNearLimit",
+        "streamlog_connections_open / (streamlog_connections_limit > 0) > 0.8",
+        5,
+        "{instance} will soon refuse connections.",
+        "Raise its limit on open files, or find the clients that connect for each call.",
+        "operations#connections",
+    ),
+    Alert(
+        "ClockOff",
+        "abs(streamlog_node_clock_ahead_seconds) > 1",
+        10,
+        "The clock of {instance} differs from the others.",
+        "Look after its NTP.",
+        "troubleshooting#a-clock-is-wrong",
+    ),
+    Alert(
+        "RetentionStopped",
+        "streamlog_node_clock_certain == 0",
+        120,
+        "{instance} is not certain of the time and deletes nothing by age, so its disk fills.",
+        "Set the clocks, and start the nodes that are down.",
+        "operations#clocks",
+    ),
+    Alert(
+        "CertificateExpires",
+        "streamlog_certificate_expiry_timestamp_seconds - time() < 14 * 86400"
+        " and streamlog_certificate_renewal_due == 1",
+        10,
+        "A certificate of {instance} expires within 14 days.",
+        "Run `streamlog certs renew` and copy the files; no node restarts.",
+        "securing-a-cluster#renew-certificates",
+    ),
+    Alert(
+        "LoginsFail",
+        "sum by (job) (increase(streamlog_logins_failed_total[10m])) > 20",
+        0,
+        "More than 20 logins to {job} failed in ten minutes.",
+        "The event `login_refused` names user and address: an old password, or somebody who guesses.",
+        "securing-a-cluster#when-nobody-can-log-in",
+    ),
+    Alert(
+        "GroupLagNearRetention",
+        "max by (job, group, topic) (streamlog_group_lag_seconds) > on (job, topic) group_left"
+        " max by (job, topic) (streamlog_topic_retention_seconds) / 2",
+        10,
+        "The group {group} is behind by half of the retention of {topic}: records may go unread.",
+        "Start or add members, or raise retention.ms; delete the group if nobody needs it.",
+        "troubleshooting#the-lag-of-a-consumer-group-grows",
+    ),
+    Alert(
+        "GroupMembersStalled",
+        "sum by (job) (streamlog_groups_members_stalled) > 0",
+        5,
+        "Consumers of {job} hang, and keep their partitions.",
+        "`streamlog group describe` names them; see what their handlers wait for.",
+        "operations#consumer-groups",
+    ),
+    Alert(
+        "GroupPartitionsUnowned",
+        "sum by (job) (streamlog_groups_partitions_unowned) > 0",
+        5,
+        "Nobody reads partitions that groups of {job} subscribe to.",
+        "`streamlog group describe` tells who holds a rebalance up.",
+        "operations#consumer-groups",
+    ),
+    Alert(
+        "QueueNotWorked",
+        'max by (job, queue) (streamlog_queue_messages{state="ready"}) > 0'
+        " and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0",
+        15,
+        "Messages wait in the queue {queue}, and none is acknowledged.",
+        "Start workers. `streamlog queue describe` says whether it is paused, and why.",
+        "queues#policies",
+    ),
+    Alert(
+        "QueueDeadLetters",
+        "max by (job, queue) (increase(streamlog_queue_dead_letters_total[1h])) > 0",
+        0,
+        "The queue {queue} has new dead letters.",
+        "`streamlog queue dlq list` shows their errors; mend the cause, then redrive them.",
+        "queues#dead-letters",
+    ),
+)
+
+ALERTS: Final = {Severity.CRITICAL: _CRITICAL, Severity.WARNING: _WARNINGS}

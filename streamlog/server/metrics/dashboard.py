@@ -1,0 +1,188 @@
+"""The dashboard for Grafana: its panels, and their JSON.
+
+Queries name metrics of the catalog; each is narrowed to the chosen cluster when it is written out.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Any, Final
+
+from streamlog.server.metrics.alerts import JOBS
+from streamlog.server.metrics.catalog import METRICS
+
+COLUMNS: Final = 24
+"""Of Grafana's grid."""
+_SOURCE: Final = {"type": "prometheus", "uid": "${datasource}"}
+_METRIC: Final = re.compile(r"\b(streamlog_\w+|process_\w+|up|ALERTS)\b(?:\{([^}]*)\})?")
+
+
+@dataclass(frozen=True, slots=True)
+class Panel:
+    """One query."""
+
+    title: str
+    query: str
+    legend: str = "{{instance}}"
+    unit: str = "short"
+    """As Grafana names it."""
+    is_trouble: bool = False
+    """Any value above 0 is."""
+
+
+def _rate(metric: str, by: str = "instance") -> str:
+    return f"sum by ({by}) (rate({metric}[$__rate_interval]))"
+
+
+def _p99(metric: str) -> str:
+    return f"histogram_quantile(0.99, {_rate(metric, 'instance, le')})"
+
+
+def _top(title: str, query: str, label: str, unit: str = "short") -> Panel:
+    return Panel(f"{title}, top 10", f"topk(10, {query})", f"{{{{{label}}}}}", unit)
+
+
+def _queues(title: str, metric: str) -> Panel:
+    return _top(title, _rate(metric, "queue"), "queue", "ops")
+
+
+FIGURES: Final = (
+    Panel("Nodes up", "sum(up)"),
+    Panel("Nodes down", "sum(1 - up)", is_trouble=True),
+    Panel(
+        "Replicas without a leader",
+        'sum(streamlog_partitions{state="without_leader"})',
+        is_trouble=True,
+    ),
+    Panel("Under-replicated", "sum(streamlog_partitions_under_replicated)", is_trouble=True),
+    Panel("Partitions", 'sum(streamlog_partitions{state="led"})'),
+    Panel("Least free disk", "min(streamlog_disk_free_bytes)", unit="bytes"),
+)
+FIRING: Final = Panel(
+    "Alerts", 'max by (alertname) (ALERTS{alertstate="firing"})', "{{alertname}}", is_trouble=True
+)
+GRAPHS: Final = {
+    "Traffic": (
+        _top("Records in", _rate("streamlog_produce_records_total", "topic"), "topic", "ops"),
+        _top("Records out", _rate("streamlog_fetch_records_total", "topic"), "topic", "ops"),
+        Panel("Produce latency, p99", _p99("streamlog_produce_latency_seconds_bucket"), unit="s"),
+        Panel("Bytes in", _rate("streamlog_produce_bytes_total"), unit="Bps"),
+        Panel("Bytes out", _rate("streamlog_fetch_bytes_total"), unit="Bps"),
+        Panel("Errors", _rate("streamlog_node_errors_total", "reason"), "{{reason}}", "ops"),
+    ),
+    "Consumer groups": (
+        _top("Lag in records", "max by (group) (streamlog_group_total_lag_records)", "group"),
+        _top("Lag in time", "max by (group) (streamlog_group_longest_lag_seconds)", "group", "s"),
+        Panel(
+            "Rebalances",
+            _rate("streamlog_groups_rebalances_total", "cause") + " > 0",
+            "{{cause}}",
+            "ops",
+        ),
+    ),
+    "Queues": (
+        _top("Open messages", "max by (queue) (streamlog_queue_open_messages)", "queue"),
+        _top("Unread records", "max by (queue) (streamlog_queue_unread_records)", "queue"),
+        _top("Oldest message", "max by (queue) (streamlog_queue_oldest_age_seconds)", "queue", "s"),
+        _queues("Acknowledged", "streamlog_queue_acknowledged_total"),
+        _queues("Redeliveries", "streamlog_queue_redeliveries_total"),
+        _queues("Dead letters", "streamlog_queue_dead_letters_total"),
+    ),
+    "Replication": (
+        Panel("Partitions led", 'streamlog_partitions{state="led"}'),
+        Panel("Records behind the leaders", "streamlog_replication_own_lag_records"),
+        Panel("Elections", _rate("streamlog_elections_started_total"), unit="ops"),
+    ),
+    "Storage": (
+        Panel("Free disk", "streamlog_disk_free_bytes", unit="bytes"),
+        _top("Size of topics", "sum by (topic) (streamlog_topic_disk_bytes)", "topic", "bytes"),
+        Panel(
+            "Journal fsync, p99",
+            _p99('streamlog_fsync_seconds_bucket{operation="journal"}'),
+            unit="s",
+        ),
+    ),
+    "Nodes": (
+        Panel("CPU, of one core", _rate("process_cpu_seconds_total"), unit="percentunit"),
+        Panel("Memory", "process_resident_memory_bytes", unit="bytes"),
+        Panel("Event loop lag, p99", _p99("streamlog_event_loop_lag_seconds_bucket"), unit="s"),
+        Panel("Connections", "streamlog_connections_open"),
+        Panel(
+            "Buffers in use",
+            "max by (budget) (streamlog_budget_used_bytes / streamlog_budget_limit_bytes)",
+            "{{budget}}",
+            "percentunit",
+        ),
+        Panel(
+            "Journal in use",
+            "streamlog_journal_live_bytes / streamlog_journal_limit_bytes",
+            unit="percentunit",
+        ),
+    ),
+}
+"""By row."""
+
+
+def dashboard() -> dict[str, Any]:
+    """What Grafana imports."""
+    panels: list[dict[str, Any]] = []
+    filled = top = 0
+
+    def place(panel: dict[str, Any], width: int, height: int) -> None:
+        nonlocal filled, top
+        where = {"x": filled, "y": top, "w": width, "h": height}
+        panels.append({"id": len(panels) + 1, "gridPos": where, **panel})
+        if not (filled := (filled + width) % COLUMNS):
+            top += height
+
+    for panel in FIGURES:
+        place(_stat(panel, "value"), COLUMNS // len(FIGURES), 3)
+    place(_stat(FIRING, "name", noValue="No alert fires"), COLUMNS, 3)
+    for title, graphs in GRAPHS.items():
+        place({"type": "row", "title": title, "collapsed": False}, COLUMNS, 1)
+        for panel in graphs:
+            custom = {"fillOpacity": 10, "showPoints": "never"}
+            place(_panel("timeseries", panel, min=0, custom=custom), COLUMNS // 3, 7)
+    source = {"name": "datasource", "label": "Data source", "type": "datasource"}
+    job = {"name": "job", "label": "Cluster", "type": "query", "datasource": _SOURCE, "refresh": 2}
+    return {
+        "uid": "streamlog",
+        "title": "streamlog",
+        "schemaVersion": 39,
+        "time": {"from": "now-1h", "to": "now"},
+        "refresh": "30s",
+        "graphTooltip": 1,
+        "templating": {
+            "list": [
+                source | {"query": "prometheus"},
+                job | {"query": f"label_values(up{{{JOBS}}}, job)"},
+            ]
+        },
+        "panels": panels,
+    }
+
+
+def _stat(panel: Panel, text: str, **defaults: object) -> dict[str, Any]:
+    steps: list[dict[str, object]] = [{"color": "text", "value": None}]
+    if panel.is_trouble:
+        steps = [{"color": "green", "value": None}, {"color": "red", "value": 1}]
+    shown = _panel("stat", panel, thresholds={"mode": "absolute", "steps": steps}, **defaults)
+    shown["targets"][0]["instant"] = True
+    return shown | {"options": {"textMode": text, "graphMode": "none", "text": {"valueSize": 26}}}
+
+
+def _panel(kind: str, panel: Panel, **defaults: object) -> dict[str, Any]:
+    named = (METRICS.get(name.removesuffix("_bucket")) for name, _ in _METRIC.findall(panel.query))
+    query = _METRIC.sub(
+        lambda found: found[1] + "{" + ", ".join(filter(None, ['job="$job"', found[2]])) + "}",
+        panel.query,
+    )
+    return {
+        "type": kind,
+        "title": panel.title,
+        "description": next((f"{each.meaning} {each.advice}" for each in named if each), ""),
+        "datasource": _SOURCE,
+        "targets": [{"refId": "A", "expr": query, "legendFormat": panel.legend}],
+        "fieldConfig": {"defaults": {"unit": panel.unit, **defaults}, "overrides": []},
+    }

@@ -1,0 +1,82 @@
+"""Writes Prometheus' rules, Grafana's dashboard and `docs/alerts.md`.
+
+In the project's folder: python -m streamlog.server.metrics.monitoring_documentation
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+from streamlog.server.metrics.alerts import ALERTS, Alert
+from streamlog.server.metrics.dashboard import dashboard
+
+_LABEL = re.compile(r"\{(\w+)\}")
+
+_HEAD = """# Alerts and dashboard
+Generated from `streamlog/server/metrics/alerts.py`; a test fails when it is stale. Each rule is tested by `promtool` with samples that fire and samples that do not.
+
+## Set up
+1. Give each node an [`operations.bind`](operations.md#health-over-http) that Prometheus reaches.
+2. Scrape each cluster as a job of its own, with "streamlog" in its name, and load [alerts.yaml](../deploy/monitoring/alerts.yaml).
+   [prometheus.yaml](../deploy/monitoring/prometheus.yaml) does both for `streamlog dev --nodes 3`:
+   `prometheus --config.file deploy/monitoring/prometheus.yaml --web.listen-address 127.0.0.1:9090`.
+3. In Alertmanager, route by the label `severity`: wake somebody for `critical`; `warning` can wait for the next working day.
+4. In Grafana, import [dashboard.json](../deploy/monitoring/dashboard.json): health, firing alerts, traffic, groups, queues, replication, storage and nodes.
+
+Thresholds suit most clusters; change them in your copy. How much lag is too much only you know, so add a rule such as
+`streamlog_group_longest_lag_seconds{group="billing"} > 300`. Rules see the groups, partitions and queues that [metrics](metrics.md#consumer-groups) name: 500 of each on a node.
+"""
+
+
+def files() -> dict[str, str]:
+    """Their texts by path."""
+    return {
+        "deploy/monitoring/alerts.yaml": _rules(),
+        "deploy/monitoring/dashboard.json": json.dumps(dashboard(), indent=1) + "\n",
+        "docs/alerts.md": _page(),
+    }
+
+
+def _rules() -> str:
+    lines = ["# Alerting rules for Prometheus. Generated: change a copy.", "groups:"]
+    for severity, alerts in ALERTS.items():
+        lines += [f"  - name: streamlog-{severity}", "    rules:"]
+        for alert in alerts:
+            summary = _LABEL.sub(r"{{ $labels.\1 }}", alert.summary)
+            lines += [
+                f"      - alert: Streamlog{alert.name}",
+                f"        expr: {_quoted(alert.expression)}",
+                f"        for: {alert.minutes}m",
+                f"        labels: {{severity: {severity}}}",
+                "        annotations:",
+                f"          summary: {_quoted(summary)}",
+                f"          description: {_quoted(alert.advice)}",
+            ]
+    return "\n".join([*lines, ""])
+
+
+def _quoted(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"
+
+
+def _page() -> str:
+    lines = [_HEAD]
+    for severity, alerts in ALERTS.items():
+        lines += [f"## {severity.title()}", "| alert | it means | what to do | when |"]
+        lines += ["|---|---|---|---|", *map(_row, alerts), ""]
+    return "\n".join(lines)
+
+
+def _row(alert: Alert) -> str:
+    link = alert.see.replace("#", ".md#")
+    expression = alert.expression.replace("|", r"\|")
+    lasting = f" for {alert.minutes:,} min" if alert.minutes else ""
+    summary = _LABEL.sub(r"*\1*", alert.summary)
+    return f"| [Streamlog{alert.name}]({link}) | {summary} | {alert.advice} | `{expression}`{lasting} |"
+
+
+if __name__ == "__main__":
+    for path, text in files().items():
+        Path(path).write_text(text)

@@ -7,6 +7,7 @@ number of the others at its end; so a caller can neither fill the disk nor hide 
 from __future__ import annotations
 
 import logging
+import math
 from collections import Counter
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
@@ -112,6 +113,8 @@ def _plain(value: Any, field: Any = None) -> object:
         case int():
             named = field.enum_type and field.enum_type.values_by_number.get(value)
             return named.name if named else value
+        case float():
+            return value if math.isfinite(value) else str(value)
         case Mapping():
             return {_plain(key): _plain(value[key]) for key in sorted(islice(value, ITEMS_MAX))}
         case _:

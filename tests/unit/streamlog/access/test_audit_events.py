@@ -39,3 +39,13 @@ def test_a_flood_of_refusals_is_counted_and_hides_nothing(world, monkeypatch):
     assert world.audit[-1]["reason"] == "may not WRITE topic 'new'"
     world.run(61)
     assert [each["repeated"] for each in world.events("access_denied")[6:]] == [99, 96]
+
+
+def test_a_request_with_fractions_is_recorded(world):
+    world.topic("a")
+    token = world.user("alice", "ALL topic a", "ALL group q")
+    condition = {"name": "pages", "range": {"least": 1.5, "most": float("inf")}}
+    definition = {"bindings": [{"topic": "a", "filter": {"all_of": [condition]}}]}
+    assert world.outcome("CreateQueue", token, queue="q", definition=definition) == "OK"
+    told = json.dumps(world.events("change")[-1], allow_nan=False)
+    assert '{"least": 1.5, "most": "inf"}' in told

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import os
-import socket
-from contextlib import AsyncExitStack
-from pathlib import Path
-from typing import Annotated, Any, Final
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -15,26 +14,17 @@ from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, resolve_target
-from streamlog.model.settings.address import is_loopback, split_address
+from streamlog.cli.web.endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
 
-BIND: Final = "127.0.0.1:8080"
+if TYPE_CHECKING:
+    from streamlog.client import Security
 
-
-def lacking_extra() -> str:
-    """What to install for the console; empty: nothing."""
-    from streamlog.client.extras import require_extra
-
-    try:
-        require_extra("console", "starlette", "jinja2", "uvicorn")
-    except ModuleNotFoundError as error:
-        return str(error)
-    return ""
+EXTRA: Final = "console", "jinja2"
+CONNECTIONS_MAX: Final = 500
 
 
 def console(
-    bind: Annotated[
-        str, typer.Option(metavar="HOST:PORT", help="Where browsers connect; port 0: any free one.")
-    ] = BIND,
+    bind: Bind = "127.0.0.1:8080",
     read_only: Annotated[
         bool, typer.Option("--read-only", help="Refuse every change, whoever logs in.")
     ] = False,
@@ -46,10 +36,12 @@ def console(
             " addresses and the host of --bind are always allowed.",
         ),
     ] = None,
-    https_cert_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Serve HTTPS with this PEM certificate.")
-    ] = None,
-    https_key_file: Annotated[Path | None, typer.Option(metavar="FILE", help="Its key.")] = None,
+    insecure: Annotated[
+        bool,
+        typer.Option("--insecure", help="Serve visitors without a login beyond loopback, too."),
+    ] = False,
+    https_cert_file: CertFile = None,
+    https_key_file: KeyFile = None,
     bootstrap: Annotated[
         str | None,
         typer.Option(
@@ -76,65 +68,60 @@ def console(
     It shows health, topics, records, groups, queues and rights. The console has no login of its own:
     each visitor logs in as a user of the cluster, and the nodes decide what that user may do.
     """
-    if lacking := lacking_extra():
+    from streamlog.host import process
+
+    if lacking := lacking_extra(*EXTRA):
         raise CommandFailed(lacking)
-    if (https_cert_file is None) != (https_key_file is None):
-        raise CommandFailed("--https-cert-file and --https-key-file belong together", EXIT_USAGE)
-    if (address := split_address(bind)) is None:
-        raise CommandFailed(f"--bind {bind!r} is not host:port, such as {BIND}", EXIT_USAGE)
+    endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
     if wrong := [name for name in allow_host or () if ":" in name or "/" in name]:
         raise CommandFailed(f"--allow-host {wrong[0]!r} is more than a host's name", EXIT_USAGE)
     target = resolve_target(bootstrap, profile, os.environ)
     texts = security.merged({"ca_file": ca_file, "tls": tls}, os.environ, target.of_profile)
     trust = {key: text for key, text in texts.items() if key in ("ca_file", "tls")}
-    https = (https_cert_file, https_key_file) if https_cert_file and https_key_file else None
-    host = address[0]
-    try:
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        listener = socket.create_server(address, family=family)
-    except OSError as error:
-        raise CommandFailed(
-            f"can not listen at {bind}: {error.strerror.partition(' (')[0] if error.strerror else error};"
-            " choose another address with --bind"
-        ) from None
-    if not is_loopback(host) and not https:
+    if endpoint.is_exposed and not endpoint.https:
         typer.echo(
             "note: passwords and records cross the network in clear text; give --https-cert-file,"
             " or put a proxy with TLS in front",
             err=True,
         )
-    where = f"http{'s' if https else ''}://{bind.rpartition(':')[0]}:{listener.getsockname()[1]}"
-    with listener:
-        _serve(
-            f"Console: {where}\n  of the cluster at {target.bootstrap}"
-            f"{', read-only' if read_only else ''}\nCtrl-C stops it.",
-            listener,
-            target.bootstrap,
-            security.security_of(trust, ask=False),
-            host_names=[host, *(allow_host or ())],
-            read_only=read_only,
-            https=https,
-        )
-
-
-def _serve(greeting: str, *arguments: Any, **options: Any) -> None:
-    from streamlog.console.server import serving
-    from streamlog.host import process
 
     async def main() -> None:
         stop = process.stop_signal()
-        async with AsyncExitStack() as stack:
-            try:
-                await stack.enter_async_context(serving(*arguments, **options))
-            except ValueError as error:
-                raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from None
-            except OSError as error:
-                told = f"--https-cert-file and --https-key-file can not be used: {error}"
-                raise CommandFailed(told, EXIT_USAGE) from None
-            typer.echo(greeting)
+        async with serving_console(
+            endpoint,
+            target.bootstrap,
+            security.security_of(trust, ask=False),
+            host_names=[endpoint.host, *(allow_host or ())],
+            read_only=read_only,
+            users_only=endpoint.is_exposed and not insecure,
+        ) as url:
+            mode = ", read-only" if read_only else ""
+            typer.echo(
+                f"Console: {url}\n  of the cluster at {target.bootstrap}{mode}\nCtrl-C stops it."
+            )
             await stop.wait()
 
     process.run(main)
+
+
+@asynccontextmanager
+async def serving_console(
+    endpoint: Endpoint, bootstrap: str, trust: Security, **options: Any
+) -> AsyncIterator[str]:
+    """Until the block is left; gives its URL. `options` as of `Console`. Raises CommandFailed."""
+    from streamlog.cli.web.server import serving
+    from streamlog.console.application import Console
+
+    with endpoint.listen() as listener:
+        try:
+            made = Console(bootstrap, trust, listener.getsockname()[1], **options)
+        except ValueError as error:
+            raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from None
+        async with (
+            aclosing(made),
+            serving(made.application, listener, endpoint.https, CONNECTIONS_MAX),
+        ):
+            yield endpoint.url(listener)
 
 
 COMMAND: Final = Command(

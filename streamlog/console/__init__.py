@@ -1,7 +1,7 @@
 """The web console: pages rendered on the server from what the client is told by the nodes.
 
 A request passes `guard`, gets the client of its user from `sessions`, and is answered by one of `pages`,
-which sees it as a `visit`. `application` ties these together, and `server` listens.
+which sees it as a `visit`. `application` ties these together.
 
 Invariants:
 - The console has no credentials and no rights of its own: every call is made as the visitor.

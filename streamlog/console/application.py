@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -17,13 +18,15 @@ from streamlog.client import (
     GroupUnknown,
     PermissionDenied,
     QueueUnknown,
+    Security,
     TopicUnknown,
 )
 from streamlog.console.guard import HEADERS, Guard
 from streamlog.console.pages import access, groups, overview, queues, records, topics
-from streamlog.console.rendering import url
+from streamlog.console.rendering import TEMPLATES, url
 from streamlog.console.sessions import Sessions, new_cookie
 from streamlog.console.visit import Fields, Page, Visit
+from streamlog.model.access.entries import USER
 
 PAGES: Final = {
     path: page
@@ -55,23 +58,39 @@ TITLES: Final = {
 
 class Console:
     """Args:
-    sessions: Of the cluster.
-    guard: Knows the console's names.
-    cookie_name: Browsers send a host's cookies to all its ports, so each console needs its own.
+    bootstrap: "host:port,host:port" of some nodes, which need not run yet.
+    security: Whom to trust; a login in it is not used. A bad CA file raises ValueError.
+    port: Browsers send a host's cookies to all its ports, so each console has its own cookie.
+    host_names: Under which it is reached, besides localhost and IP addresses.
     read_only: No form is taken but those to log in and out.
+    users_only: Nothing is shown without a login, even if the cluster would serve anybody.
     """
 
     def __init__(
-        self, sessions: Sessions, guard: Guard, *, cookie_name: str, read_only: bool
+        self,
+        bootstrap: str,
+        security: Security,
+        port: int,
+        *,
+        host_names: Iterable[str] = (),
+        read_only: bool = False,
+        users_only: bool = False,
     ) -> None:
-        self._sessions, self._guard = sessions, guard
-        self._cookie_name, self._read_only = cookie_name, read_only
+        self._sessions, self._guard = Sessions(bootstrap, security), Guard(host_names)
+        self._cookie_name = f"streamlog-{port}"
+        self._read_only, self._users_only = read_only, users_only
+        for template in TEMPLATES.list_templates():  # No visitor waits for the compiler.
+            TEMPLATES.get_template(template)
         self.application = Starlette(
             routes=[
                 Mount("/static", StaticFiles(packages=[("streamlog.console", "static")])),
                 Route("/{path:path}", self._answer, methods=["GET", "POST"]),
             ]
         )
+
+    async def aclose(self) -> None:
+        """End all sessions."""
+        await self._sessions.close()
 
     async def _answer(self, request: Request) -> Response:
         if not self._guard.knows_host(request.headers):
@@ -123,7 +142,15 @@ class Console:
         if (page := PAGES.get(visit.path)) is None:
             raise Refused(404, f"there is no page {visit.path}")
         # Asked each time: who has lost their login must not see what surveys have kept.
-        visit.shown["identity"] = await visit.admin.who_am_i()
+        visit.shown["identity"] = identity = await visit.admin.who_am_i()
+        if self._users_only and not identity.principal.startswith(USER):
+            if identity.authentication != "off":
+                return RedirectResponse(url(LOGIN, next=visit.here()), 303)
+            raise Refused(
+                403,
+                "the cluster has no logins, so whoever reaches this console could do anything."
+                " Close the cluster, or start the console on loopback or with --insecure.",
+            )
         return await _act(page, visit) if is_post else await page.show(visit)
 
     async def _log_in(self, request: Request, visit: Visit, cookie: str) -> Response:

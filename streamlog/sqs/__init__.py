@@ -1,6 +1,6 @@
 """The HTTP APIs of Amazon SQS and SNS, on a cluster's queues (docs/sqs.md, ADR 39).
 
-A request passes `server` (connections), `application`, `signatures` and `protocols`, and reaches an
+A request passes `application`, `signatures` and `protocols`, and reaches an
 action in `queues`, `sending`, `receiving`, `move_tasks`, `topics`, `subscriptions`, `publishing` or
 `permissions`. Actions reach the cluster through the `store` of the caller's key.
 

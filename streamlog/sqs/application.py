@@ -80,13 +80,20 @@ class _Exchange:
 
 
 class Application:
-    """Of one gateway."""
+    """Of one gateway; it follows the file of keys until `aclose`."""
 
-    def __init__(self, keys: Keys, tasks: Tasks) -> None:
-        self._keys, self._tasks = keys, tasks
+    def __init__(self, keys: Keys) -> None:
+        report = asyncio.get_running_loop().call_exception_handler
+        self._keys = keys
+        self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
+        self._tasks.start(keys.follow())
         self._held_bytes = 0
         self.stopping = asyncio.Event()
         """When it is set, long polls are answered at once."""
+
+    async def aclose(self) -> None:
+        """End the tasks that outlive calls."""
+        await self._tasks.close()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = _Exchange(Request(scope, receive))

@@ -30,7 +30,8 @@ def console(bootstrap: str, *options: str, **environment: str) -> Iterator[str]:
     )
     assert process.stdout is not None
     try:
-        first = process.stdout.readline()
+        while (first := process.stdout.readline()).startswith("note: "):
+            pass
         assert first.startswith("Console: "), first
         yield first.split()[1]
     finally:

@@ -48,7 +48,7 @@ class Gateway:
 @contextmanager
 def gateway(bootstrap, *options, listen="127.0.0.1:0"):
     """It must stop when it is told to, and print no traceback."""
-    command = [*COMMAND, "gateway", "sqs", "-b", bootstrap, "--listen", listen, *map(str, options)]
+    command = [*COMMAND, "gateway", "sqs", "-b", bootstrap, "--bind", listen, *map(str, options)]
     with tempfile.TemporaryFile("w+") as log:
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as process:
             try:

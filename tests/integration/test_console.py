@@ -299,6 +299,17 @@ def test_a_read_only_console_takes_no_form(bootstrap, client, topic):
     assert len(list(client.read(topic))) == 1
 
 
+def test_beyond_loopback_an_open_cluster_is_not_shown(bootstrap, client):
+    with (
+        console(bootstrap, "--bind=0.0.0.0:0") as address,
+        Visitor(address.replace("0.0.0.0", "127.0.0.1")) as visitor,
+    ):
+        assert {visitor.get(path).status_code for path in PAGES} == {403}
+        refused = visitor.submit("/topics/new", action="create", name="exposed")
+        assert "--insecure" in text_of(refused)
+    assert "exposed" not in [each.name for each in client.admin().list_topics()]
+
+
 def test_the_command_says_what_stands_in_its_way(tmp_path):
     (nobody,) = free_addresses(1)
 
@@ -312,7 +323,7 @@ def test_the_command_says_what_stands_in_its_way(tmp_path):
         assert "choose another address" in told(f"--bind=127.0.0.1:{taken.getsockname()[1]}")
     assert "not host:port" in told("--bind=8080")
     assert "--ca-file" in told(f"--ca-file={tmp_path}/none")
-    assert "can not be used" in told(
+    assert "--https-cert-file" in told(
         *(f"--https-{n}-file={tmp_path}/none" for n in ("cert", "key"))
     )
     absent = (

@@ -140,10 +140,10 @@ def test_a_wrong_withdrawn_or_revoked_key_is_refused(site):
     ("options", "words"),
     [
         ("", "give --keys-file FILE or"),
-        ("--no-signatures --listen 0.0.0.0:0", "add --insecure"),
+        ("--no-signatures --bind 0.0.0.0:0", "add --insecure"),
         ("--no-signatures --ca-file {ca}", "wants a login"),
         ("--keys-file {ca} --ca-file {ca}", "chmod 600"),
-        ("--keys-file {keys} --ca-file {ca} --listen 127.0.0.1:{port}", "can not listen"),
+        ("--keys-file {keys} --ca-file {ca} --bind 127.0.0.1:{port}", "can not listen"),
         (
             "--keys-file {keys} --ca-file {ca} --https-cert-file {ca} --https-key-file {keys}",
             "can not be used",
@@ -158,7 +158,7 @@ def test_it_does_not_start_and_says_why(site, options, words):
         "sqs",
         "-b",
         site.node.bootstrap,
-        "--listen",
+        "--bind",
         "127.0.0.1:0",
         *given.split(),
     ]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import shlex
 import signal
-import socket
 import tempfile
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -13,13 +12,14 @@ from typing import Annotated
 
 import typer
 
-from streamlog.cli.console import lacking_extra
+from streamlog.cli.console import EXTRA, serving_console
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.node.dev_access import add_profile, provide_api_key, remove_profiles
 from streamlog.cli.node.kept_cluster import nodes_to_start, starts_secure
 from streamlog.cli.node.local_cluster import ADMIN, HOST, LocalCluster
 from streamlog.cli.options import examples, whole_number
 from streamlog.cli.output import counted
+from streamlog.cli.web.endpoint import Endpoint, lacking_extra
 from streamlog.model.settings.address import PORT_MAX
 
 NODES = 3
@@ -130,17 +130,19 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Until the stack is left; on any free port if this one is taken. Returns a line about it."""
-    if lacking := lacking_extra():
+    if lacking := lacking_extra(*EXTRA):
         return f"No console, because {lacking}"
-    from streamlog.console.server import serving
+
+    async def serve(port: int) -> str:
+        serving = serving_console(Endpoint(HOST, port), cluster.bootstrap, cluster.security)
+        return await stack.enter_async_context(serving)
 
     try:
-        listener = socket.create_server((HOST, port))
-    except (OSError, OverflowError):
-        listener = socket.create_server((HOST, 0))
-    await stack.enter_async_context(serving(listener, cluster.bootstrap, cluster.security))
+        url = await serve(port if port <= PORT_MAX else 0)
+    except CommandFailed:
+        url = await serve(0)
     login = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
-    return f"Console: http://{HOST}:{listener.getsockname()[1]}{login}"
+    return f"Console: {url}{login}"
 
 
 def greeting(cluster: LocalCluster, profile: str | None) -> str:

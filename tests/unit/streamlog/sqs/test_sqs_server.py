@@ -2,14 +2,15 @@
 
 import asyncio
 import socket
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from streamlog.cli.web import server
 from streamlog.client import Client
-from streamlog.sqs import application, server
+from streamlog.sqs import application
 from streamlog.sqs.errors import AwsError
 from streamlog.sqs.keys import Keys, read_keys
 from streamlog.sqs.protocols import decode_form
@@ -33,19 +34,25 @@ async def start():
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
 
+        async def run(keys, connections_max):
+            async with (
+                aclosing(keys),
+                aclosing(application.Application(keys)) as gateway,
+                server.serving(gateway, listener, None, connections_max),
+            ):
+                await asyncio.Event().wait()
+
         def serve(keys_file=None, connections_max=10):
             keys = Keys(keys_file, lambda _: Client(f"127.0.0.1:{deaf.getsockname()[1]}"))
-            serving = server.serve(listener, keys, None, connections_max, lambda: None)
-            started.append((keys, asyncio.create_task(serving)))
+            started.append(asyncio.create_task(run(keys, connections_max)))
             return lambda data: connect(listener.getsockname()[1], data)
 
         yield serve
         for writer in writers:
             writer.transport.abort()
-        for keys, serving in started:
+        for serving in started:
             serving.cancel()
             await asyncio.wait([serving])
-            await keys.aclose()
 
 
 def post(body, headers="", method="POST"):

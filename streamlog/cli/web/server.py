@@ -1,23 +1,21 @@
-"""Serves the application with uvicorn, with bounds on connections and on slow clients."""
+"""Serves an ASGI application with uvicorn, with bounds on connections and on slow clients."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import socket
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import uvicorn
+from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from streamlog.client.tasks import Tasks
-from streamlog.sqs.application import Application
-from streamlog.sqs.keys import Keys
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 
-CONNECTIONS_MAX: Final = 4_096
 REQUEST_S: Final = 30.0
 """For a client to send a request, or to read an answer."""
 KEEP_ALIVE_S: Final = 65
@@ -52,33 +50,25 @@ class _Connection(H11Protocol):
     def _overdue(self) -> None:
         cycle = self.cycle
         if cycle and not (cycle.more_body or cycle.response_complete or self.flow.write_paused):
-            self._allow(REQUEST_S)  # It is the gateway's turn.
+            self._allow(REQUEST_S)  # It is the application's turn.
         else:
             self.transport.abort()
 
 
 class _Server(uvicorn.Server):
     def capture_signals(self) -> Any:
-        """Whoever runs it cancels it instead."""
+        """They belong to the command."""
         return nullcontext()
 
 
-async def serve(
+@asynccontextmanager
+async def serving(
+    application: ASGIApp,
     listener: socket.socket,
-    keys: Keys,
-    tls: tuple[Path, Path] | None,
+    https: tuple[Path, Path] | None,
     connections_max: int,
-    on_ready: Callable[[], None],
-) -> None:
-    """Until it is cancelled; open requests are answered first. `tls`: certificate and key.
-
-    Raises ValueError when those are unfit.
-    """
-    loop = asyncio.get_running_loop()
-    tasks = Tasks(
-        lambda error: loop.call_exception_handler({"message": "a task failed", "exception": error})
-    )
-    application = Application(keys, tasks)
+) -> AsyncIterator[None]:
+    """Until the block is left; open requests are answered first. Raises CommandFailed."""
     config = uvicorn.Config(
         application,
         http=type("Connection", (_Connection,), {"connections_max": connections_max}),
@@ -91,21 +81,18 @@ async def serve(
         server_header=False,
         timeout_keep_alive=KEEP_ALIVE_S,
         timeout_graceful_shutdown=STOP_S,
-        ssl_certfile=tls[0] if tls else None,
-        ssl_keyfile=tls[1] if tls else None,
+        ssl_certfile=https[0] if https else None,
+        ssl_keyfile=https[1] if https else None,
     )
     try:
         config.load()
     except OSError as error:
-        raise ValueError(f"the certificate and its key can not be used: {error}") from None
+        why = f"--https-cert-file and --https-key-file can not be used: {error}"
+        raise CommandFailed(why, EXIT_USAGE) from None
     server = _Server(config)
-    tasks.start(keys.follow())
-    serving = asyncio.create_task(server.serve([listener]))
+    running = asyncio.create_task(server.serve([listener]))
     try:
-        on_ready()
-        await asyncio.shield(serving)
+        yield
     finally:
-        application.stopping.set()
         server.should_exit = True
-        await serving
-        await tasks.close()
+        await running

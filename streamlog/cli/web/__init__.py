@@ -1,0 +1,1 @@
+"""What the commands that serve HTTP share: `console`, `gateway sqs` and `dev`."""

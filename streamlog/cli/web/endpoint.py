@@ -1,0 +1,85 @@
+"""Where a command serves HTTP: its options, and the socket. Functions raise CommandFailed."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.settings.address import is_loopback, split_address
+
+Bind = Annotated[
+    str, typer.Option(metavar="HOST:PORT", help="Where to listen; port 0 is any free one.")
+]
+CertFile = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="Serve HTTPS with this PEM certificate.")
+]
+KeyFile = Annotated[Path | None, typer.Option(metavar="FILE", help="The key of that certificate.")]
+
+
+class Endpoint(NamedTuple):
+    """`https`: the files of a certificate and its key."""
+
+    host: str
+    port: int
+    https: tuple[Path, Path] | None = None
+
+    @classmethod
+    def of(cls, bind: str, cert_file: Path | None, key_file: Path | None) -> Endpoint:
+        """Of the three options."""
+        from streamlog.client.connections.credential_files import read_file
+
+        if (address := split_address(bind)) is None:
+            raise CommandFailed(f"--bind {bind!r} is not host:port", EXIT_USAGE)
+        if not (cert_file or key_file):
+            return cls(*address)
+        if not (cert_file and key_file):
+            raise CommandFailed(
+                "--https-cert-file and --https-key-file belong together", EXIT_USAGE
+            )
+        try:
+            read_file("--https-cert-file", cert_file)
+            read_file("--https-key-file", key_file, secret=True)
+        except ValueError as error:
+            raise CommandFailed(str(error), EXIT_USAGE) from None
+        return cls(*address, (cert_file, key_file))
+
+    @property
+    def is_exposed(self) -> bool:
+        """Other machines may reach it."""
+        return not is_loopback(self.host)
+
+    def listen(self) -> socket.socket:
+        """The caller closes it."""
+        family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
+        try:
+            listener = socket.create_server((self.host, self.port), family=family)
+        except OSError as error:
+            why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+            how = "choose another address with --bind"
+            raise CommandFailed(
+                f"can not listen at {self.host}:{self.port}: {why}; {how}"
+            ) from None
+        # Connections inherit it. Without it each answer would wait 40 ms between its head and its body.
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return listener
+
+    def url(self, listener: socket.socket) -> str:
+        """With the port that the listener got."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{'https' if self.https else 'http'}://{host}:{listener.getsockname()[1]}"
+
+
+def lacking_extra(extra: str, *modules: str) -> str:
+    """What to install, for the server and these modules; empty: nothing."""
+    from streamlog.client.extras import require_extra
+
+    try:
+        require_extra(extra, "starlette", "uvicorn", *modules)
+    except ModuleNotFoundError as error:
+        return str(error)
+    return ""

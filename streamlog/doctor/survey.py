@@ -1,7 +1,6 @@
 """Asks a cluster for `Facts`, within a time limit; a question that fails is a `Gap`.
 
-Invariant: no question changes the cluster. Listing queues would create their internal topic, so
-they are listed only where it exists.
+Invariant: no question changes the cluster.
 """
 
 from __future__ import annotations
@@ -29,7 +28,6 @@ from streamlog.client import (
 )
 from streamlog.doctor.facts import CLUSTER, DEAD_LETTERS_MAX, TOPICS, Cause, Facts, Gap
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
-from streamlog.model.internal_topics import QUEUES
 
 QUESTION_TIMEOUT_MS: Final = 5_000
 TOTAL_TIMEOUT_MS: Final = 20_000
@@ -117,7 +115,7 @@ class Survey:
         if cluster is None and all(gap.cause is not Cause.RIGHTS for gap in self.gaps):
             return Facts(self._now_ms, gaps=tuple(self.gaps))
         facts, principal = await asyncio.gather(self.nodes(cluster), self._rights(cluster))
-        groups, (queues, dead_letters) = await asyncio.gather(self._groups(), self._queues(facts))
+        groups, (queues, dead_letters) = await asyncio.gather(self._groups(), self._queues())
         behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
         described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
         return replace(
@@ -134,10 +132,7 @@ class Survey:
         names = [each.name for each in await self.ask("groups", self.admin.list_groups) or ()]
         return list((await self.ask_each("group", names, self.admin.describe_group)).values())
 
-    async def _queues(self, facts: Facts) -> tuple[Sequence[QueueDescription], dict[str, int]]:
-        topics = {each.name for each in facts.topics} | {topic for topic, _ in facts.partitions}
-        if QUEUES not in topics:
-            return (), {}
+    async def _queues(self) -> tuple[Sequence[QueueDescription], dict[str, int]]:
         queues = await self.ask("queues", self.admin.list_queues) or ()
         count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
         names = [each.name for each in queues if each.totals.dead_letters]

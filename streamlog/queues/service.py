@@ -88,7 +88,10 @@ class QueueService(Forwarding[QueueCoordinator]):
             self._topics[queue] = topics
 
     async def _list(self, call: Call, data: bytes) -> bytes:
-        request, topic = parse(pb.ListQueuesRequest, data), await self._internal_topic()
+        request = parse(pb.ListQueuesRequest, data)
+        if self._view.state is not None and self._coordinators.topic.known is None:
+            return b""  # There is none yet, and looking must not make their topic.
+        topic = await self._internal_topic()
         found: list[pb.QueueDescription] = []
         for number in range(len(topic.partitions)):
             to = topic.topic_id, number

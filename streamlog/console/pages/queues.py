@@ -10,19 +10,14 @@ from typing import Final
 from starlette.responses import Response
 
 from streamlog.client import (
-    Admin,
     ClientError,
     DeadLetter,
     DeadLetterFilter,
-    PermissionDenied,
-    QueueDescription,
-    TopicUnknown,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
 from streamlog.console.rendering import counted
 from streamlog.console.values import PREVIEW_BYTES
 from streamlog.console.visit import PAGE_ROWS, Page, Visit
-from streamlog.model.internal_topics import QUEUES
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
 
@@ -33,7 +28,7 @@ REDRIVE_S: Final = 30
 
 async def queue_list(visit: Visit) -> Response:
     """With the number of dead letters that wait, where the user may read them."""
-    queues = visit.paged(visit.matching(await _queues(visit.admin), lambda queue: queue.name))
+    queues = visit.paged(visit.matching(await visit.admin.list_queues(), lambda queue: queue.name))
     names = [queue.name for queue in queues.rows if queue.totals.dead_letters]
 
     async def count() -> dict[str, int]:
@@ -85,16 +80,6 @@ async def redrive(visit: Visit) -> Response:
         raise TimeoutError(f"not done within {REDRIVE_S} s; the list has those left") from None
     told = f"Redrove {counted(count, 'dead letter')}."
     return visit.done(told, visit.path, queue=name, error=error)
-
-
-async def _queues(admin: Admin) -> list[QueueDescription]:
-    """Listing them would create their internal topic, and a look must change nothing."""
-    try:
-        with suppress(PermissionDenied):
-            await admin.describe_topic(QUEUES)
-    except TopicUnknown:
-        return []
-    return await admin.list_queues()
 
 
 async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:

@@ -230,3 +230,8 @@ def test_a_wrong_definition_makes_nothing(world, wrong, told):
     with pytest.raises(CallFailed, match=told):
         world.create(**wrong)
     assert not world.call("ListQueues", world.admin).queues
+
+
+def test_listing_makes_no_topic(world):
+    assert not world.call("ListQueues", world.admin).queues
+    assert world.outcome("DescribeTopic", world.admin, name="__queues") == "UNKNOWN_TOPIC"

@@ -1,13 +1,13 @@
-"""Writes Prometheus' rules, Grafana's dashboard and `docs/alerts.md`.
+"""Renders Prometheus' rules, Grafana's dashboard and `docs/alerts.md`.
 
-In the project's folder: python -m streamlog.server.metrics.monitoring_documentation
+python -m streamlog.server.metrics.monitoring_documentation PATH > PATH
 """
 
 from __future__ import annotations
 
 import json
 import re
-from pathlib import Path
+import sys
 
 from streamlog.server.metrics.alerts import ALERTS, Alert
 from streamlog.server.metrics.dashboard import dashboard
@@ -78,5 +78,6 @@ def _row(alert: Alert) -> str:
 
 
 if __name__ == "__main__":
-    for path, text in files().items():
-        Path(path).write_text(text)
+    if len(sys.argv) != 2 or sys.argv[1] not in files():
+        sys.exit(f"name one of {', '.join(files())}")
+    sys.stdout.write(files()[sys.argv[1]])

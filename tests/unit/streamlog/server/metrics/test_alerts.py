@@ -189,7 +189,7 @@ def promtool(*arguments):
 
 @pytest.mark.parametrize(("path", "text"), files().items(), ids=files())
 def test_the_files_are_current(path, text):
-    """`python -m streamlog.server.metrics.monitoring_documentation` writes them."""
+    """`python -m streamlog.server.metrics.monitoring_documentation PATH > PATH` renews one."""
     assert (ROOT / path).read_text() == text
 
 

@@ -1,4 +1,4 @@
-"""`make bench`: this platform beside Kafka and NATS JetStream on this machine, in one run.
+"""`make bench`: this platform beside Kafka, NATS JetStream and RabbitMQ on this machine.
 
 Each system runs alone: three nodes on loopback, replication 3. Everything that was written is read
 back and counted. Machines differ and are noisy: quote ratios of one run, never a single figure.
@@ -17,17 +17,23 @@ from dataclasses import dataclass, field
 from benchmarks import secure
 from benchmarks.clients.process import Figures
 from benchmarks.hot_paths import measure_hot_paths
-from benchmarks.peers.kafka import HEAP_MB, Kafka
+from benchmarks.peers.kafka import HEAP_MB, KafkaWithShareGroups
 from benchmarks.peers.nats import VERSION, Nats
+from benchmarks.peers.rabbitmq import RabbitMq
 from benchmarks.platform import Platform, conditions
 from benchmarks.processes import run_and_exit
 from benchmarks.report import table
-from benchmarks.suite import KAFKA_CLIENTS, SUITE, WORKLOAD_WITHIN_S, Workload
+from benchmarks.suite import KAFKA_CLIENTS, QUEUES, SUITE, WORKLOAD_WITHIN_S, Workload
 from benchmarks.summary import failure, listed
 from benchmarks.system import System
 from benchmarks.workloads import FULL, QUICK, Amounts, warm_up
 
-SYSTEMS: dict[str, type[System]] = {"platform": Platform, "kafka": Kafka, "nats": Nats}
+SYSTEMS: dict[str, type[System]] = {
+    "platform": Platform,
+    "kafka": KafkaWithShareGroups,
+    "nats": Nats,
+    "rabbitmq": RabbitMq,
+}
 
 
 @dataclass(slots=True)
@@ -82,7 +88,7 @@ async def main(arguments: argparse.Namespace) -> int:
         print(
             table([(line, results.figures[name]) for name in chosen for line in SUITE[name].lines]),
             *results.failures,
-            f"Ours and NATS {VERSION} fsync every write; Kafka 4.1 ({HEAP_MB} MiB of heap) does not.",
+            f"Ours, NATS {VERSION} and RabbitMQ fsync; Kafka 4.1 ({HEAP_MB} MiB of heap) does not.",
             f"{conditions()}; took {time.perf_counter() - begin:.0f} s",
             sep="\n",
         )
@@ -95,6 +101,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("workloads", nargs="*", help=f"all, unless some are named: {names}")
     parser.add_argument("--quick", action="store_true", help="less work: about five minutes")
     parser.add_argument("--kafka", action="store_true", help="the workloads of Kafka's clients")
+    parser.add_argument("--queues", action="store_true", help="the workloads of queues")
     systems = parser.add_mutually_exclusive_group()
     systems.add_argument(
         "--secure", action="store_true", help="a closed cluster beside an open one"
@@ -105,6 +112,8 @@ def _arguments() -> argparse.Namespace:
     arguments = parser.parse_intermixed_args()
     if arguments.kafka:
         arguments.workloads += KAFKA_CLIENTS
+    if arguments.queues:
+        arguments.workloads += QUEUES
     suite = secure.SUITE if arguments.secure else SUITE
     for name in arguments.workloads:
         if name not in suite:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
@@ -17,6 +18,8 @@ from benchmarks.workloads import PARTITIONS, Amounts
 
 JAVA, CONFLUENT = "java", "confluent"
 SOURCE = Path(__file__).with_name("clients") / "KafkaClients.java"
+HEAP_MAX = "-Xmx3g"
+"""Hundreds of share consumers need more than a broker has."""
 BATCHED = {"acks": "all", "linger.ms": 5, "batch.size": 256 << 10, "enable.idempotence": True}
 ZSTD_LEVEL = {JAVA: "compression.zstd.level", CONFLUENT: "compression.level"}
 WITHOUT_PAUSES = {
@@ -50,13 +53,25 @@ async def crowd(system: System, amounts: Amounts, client: str, clients: int) -> 
 async def _run(
     system: System, amounts: Amounts, client: str, function: str, **arguments: object
 ) -> Figures:
-    bootstrap = system.kafka_bootstrap if isinstance(system, Platform) else system.bootstrap
-    arguments |= {"bootstrap": bootstrap, "pids": system.pids()}
+    arguments["pids"] = system.pids()
     if client == CONFLUENT:
-        return await call("kafka", function, {}, **arguments)
+        return await call("kafka", function, {}, bootstrap=_bootstrap(system), **arguments)
+    arguments["warm_up_s"] = amounts.java_warm_up_s
+    return await run_java(system, SOURCE, function, arguments)
+
+
+async def run_java(
+    system: System, source: Path, function: str, arguments: Mapping[str, object], *libs: Path
+) -> Figures:
+    """A function of a client in Java, with Kafka's jars and those in `libs`."""
     await kafka.install()
     values = system.directory / "events.txt"
     values.write_bytes(b"\n".join(json_events()))
-    arguments |= {"values": str(values), "warm_up_s": amounts.java_warm_up_s}
-    command = [*kafka.JAVA, *kafka.Kafka.flags, str(SOURCE), function, json.dumps(arguments)]
-    return Figures(json.loads((await output_of(SOURCE.name, command)).splitlines()[-1]))
+    given = json.dumps({**arguments, "bootstrap": _bootstrap(system), "values": str(values)})
+    jars = ":".join(f"{folder}/*" for folder in (kafka.LIBS, *libs))
+    command = ["java", "-cp", jars, *kafka.Kafka.flags, HEAP_MAX, str(source), function, given]
+    return Figures(json.loads((await output_of(source.name, command)).splitlines()[-1]))
+
+
+def _bootstrap(system: System) -> str:
+    return system.kafka_bootstrap if isinstance(system, Platform) else system.bootstrap

@@ -6,14 +6,15 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from benchmarks import kafka_clients, workloads
+from benchmarks import kafka_clients, queues, workloads
 from benchmarks.clients.process import Figures
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.peers.kafka import Kafka
 from benchmarks.peers.nats import Nats
+from benchmarks.peers.rabbitmq import RabbitMq
 from benchmarks.report import OURS, Line
 
-KAFKA, NATS = Kafka.name, Nats.name
+KAFKA, NATS, RABBITMQ = Kafka.name, Nats.name, RabbitMq.name
 WORKLOAD_WITHIN_S = 300
 
 
@@ -30,10 +31,10 @@ class Workload:
         self.systems = {OURS} | {line.beside for line in lines if line.beside}
 
 
-def _cpu(prefix: str = "") -> list[Line]:
+def _cpu(prefix: str = "", peer: str = KAFKA) -> list[Line]:
     return [
-        Line("  CPU a record, clients [us]", f"{prefix}client_cpu_us", KAFKA),
-        Line("  CPU a record, nodes [us]", f"{prefix}nodes_cpu_us", KAFKA),
+        Line("  CPU a record, clients [us]", f"{prefix}client_cpu_us", peer),
+        Line("  CPU a record, nodes [us]", f"{prefix}nodes_cpu_us", peer),
     ]
 
 
@@ -98,6 +99,55 @@ def _kafka_client(client: str) -> dict[str, Workload]:
 KAFKA_CLIENTS = _kafka_client(kafka_clients.JAVA) | _kafka_client(kafka_clients.CONFLUENT)
 """Java first: its warm-ups are those of Kafka's brokers, too."""
 
+
+def _queue(workers: int, prefetch: int = queues.PREFETCH, goal: float | None = None) -> Workload:
+    title = f"queue, {workers} × prefetch {prefetch} [messages/s]"
+    return Workload(
+        partial(queues.rate, workers=workers, prefetch=prefetch),
+        *(
+            line
+            for peer, at_least in ((RABBITMQ, goal), (KAFKA, None))
+            for line in (Line(title, "records_per_s", peer, at_least=at_least), *_cpu(peer=peer))
+        ),
+        in_quick_run=False,
+    )
+
+
+def _flat(case: str, title: str) -> list[Line]:
+    def line(title: str, key: str, at_most: float | None = None) -> Line:
+        return Line(title, f"{case}_{key}", OURS, f"plain_{key}", at_most=at_most)
+
+    return [
+        line(f"{title}; none: nodes' CPU a message [us]", "nodes_cpu_us", at_most=1.25),
+        line("  rate [messages/s]", "records_per_s"),
+        line("  nodes at rest [% of a core]", "rest_percent"),
+        line("  memory of a node [MB]", "mb"),
+    ]
+
+
+QUEUES = {
+    "queue-1": _queue(1),
+    "queue-50-prefetch-100": _queue(50, 100, goal=1),
+    "queue-latency": Workload(
+        queues.latency,
+        *(
+            Line(f"queue, publish to deliver, {p} [ms]", f"{p}_ms", peer)
+            for p in ("p50", "p99")
+            for peer in (RABBITMQ, KAFKA)
+        ),
+        in_quick_run=False,
+    ),
+    "queue-50": _queue(50, goal=1),
+    "queue-500": _queue(500),
+    "queue-backlog": Workload(
+        queues.backlog,
+        *_flat("waiting", f"{queues.WAITING:,} waiting"),
+        *_flat("delayed", f"{queues.DELAYED:,} delayed for a day"),
+        in_quick_run=False,
+    ),
+}
+"""The peers are warm when 50 workers come."""
+
 SUITE = {
     "events": Workload(
         workloads.events,
@@ -156,6 +206,7 @@ SUITE = {
         workloads.keyed,
         Line("keyed, 1,000 partitions [records/s]", "records_per_s", at_least=60_000),
     ),
+    **QUEUES,
     # The last one: the cluster has a node less afterwards.
     "failover": Workload(
         workloads.failover,

@@ -27,7 +27,7 @@ class System(ABC):
 
     name: ClassVar[str]
     clients: ClassVar[str]
-    """Its module in `benchmarks.clients`."""
+    """Its module in `benchmarks.clients`; empty if it has queues only."""
     bulk_share: ClassVar[float] = 1.0
     """Of the records of a bulk workload, for a system that would take minutes for all."""
     bootstrap: str

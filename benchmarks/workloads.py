@@ -33,6 +33,7 @@ class Amounts:
     singles: int
     crowd: int
     keyed: int
+    queue_s: float
     history_phase_s: float
     group_partitions: int
     group_arrivals: int
@@ -47,6 +48,7 @@ QUICK = Amounts(
     singles=1_500,
     crowd=8_192,
     keyed=500_000,
+    queue_s=1.5,
     history_phase_s=2.0,
     group_partitions=100,
     group_arrivals=1,
@@ -60,6 +62,7 @@ FULL = Amounts(
     singles=10_000,
     crowd=65_536,
     keyed=2_000_000,
+    queue_s=4.0,
     history_phase_s=10.0,
     group_partitions=1_000,
     group_arrivals=3,
@@ -71,6 +74,8 @@ FULL = Amounts(
 
 async def warm_up(system: System, amounts: Amounts) -> None:
     """Requests that are not timed: a Java broker is slow until its code has been compiled."""
+    if not system.clients:
+        return
     async with system.topic("warm-up", PARTITIONS) as topic:
         sent = await system.client("crowd", topic, records=amounts.crowd, clients=16)
         await system.read_back(topic, sent["records"])

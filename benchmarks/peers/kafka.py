@@ -9,29 +9,25 @@ from __future__ import annotations
 import asyncio
 import base64
 import csv
-import os
 import re
-import tempfile
 import time
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import ClassVar
 
 from confluent_kafka import KafkaException
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.clients.process import Figures
 from benchmarks.events import values_of
 from benchmarks.groups.kafka import BROKER_SETTINGS
-from benchmarks.peers.peer import Peer, require
+from benchmarks.peers.peer import JARS, Peer, install_jars
 from benchmarks.processes import output_of
 from benchmarks.system import REPLICAS
 
 CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
 HEAP_MB = 768
-LIBS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "streamlog/kafka-4.1.1"
-"""For all checkouts."""
+LIBS = JARS / "kafka-4.1.1"
 JAVA = ("java", "-cp", f"{LIBS}/*")
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m")
 """Flags for a JVM whose speed is not measured."""
@@ -39,16 +35,7 @@ QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"
 
 async def install() -> None:
     """Bring all jars into `LIBS`, or none. Raises RuntimeError."""
-    require("java", "Java 17 or newer")
-    if not LIBS.exists():
-        require("mvn", "Maven")
-        LIBS.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=LIBS.parent) as scratch:
-            pom, jars = Path(__file__).with_name("kafka-pom.xml"), LIBS.parent / scratch / "jars"
-            goal = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
-            await output_of("Maven", ["mvn", "-q", "-B", "-f", str(pom), *goal])
-            if not LIBS.exists():  # another checkout may have been faster
-                jars.rename(LIBS)
+    await install_jars("kafka-pom.xml", LIBS.name)
 
 
 class Kafka(Peer):
@@ -58,6 +45,7 @@ class Kafka(Peer):
     clients = "kafka"
     settings: Mapping[str, object] = BROKER_SETTINGS
     flags: ClassVar[Sequence[str]] = (f"-Xms{HEAP_MB}m", f"-Xmx{HEAP_MB}m", "-XX:+UseG1GC")
+    features: ClassVar[Sequence[str]] = ()
 
     async def _install(self) -> None:
         await install()
@@ -80,6 +68,7 @@ class Kafka(Peer):
         path = self.directory / f"{number}.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path)]
+        storage += [f"--feature={each}" for each in self.features]
         await output_of("StorageTool", [*JAVA, *QUICK_START, *storage])
         return [*JAVA, *self.flags, "kafka.Kafka", str(path)]
 
@@ -161,6 +150,27 @@ class Kafka(Peer):
             "records": int(row["data.consumed.in.nMsg"]),
             "records_per_s": float(row["fetch.nMsg.sec"]),
         }
+
+
+class KafkaWithShareGroups(Kafka):
+    """They are a preview in 4.1, and off unless asked for."""
+
+    features = ("share.version=1",)
+    settings: Mapping[str, object] = {
+        **BROKER_SETTINGS,
+        "group.share.max.size": 1_000,
+        "group.share.max.share.sessions": 5_000,
+        "group.share.partition.max.record.locks": 10_000,
+        "group.share.record.lock.duration.ms": 60_000,
+    }
+
+    async def create_share_group(self, group: str) -> None:
+        """One that reads its topics from their start."""
+        entry = ConfigEntry(
+            "share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET
+        )
+        admin, resource = self._admin(), ConfigResource("group", group, incremental_configs=[entry])
+        await asyncio.wrap_future(admin.incremental_alter_configs([resource])[resource])
 
 
 async def _tool(name: str, *arguments: str) -> str:

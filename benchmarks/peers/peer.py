@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import subprocess
+import tempfile
 import time
 from abc import abstractmethod
 from collections.abc import Sequence
 from pathlib import Path
 
+from benchmarks.processes import output_of
 from benchmarks.system import System
 from streamlog.cli.node.local_cluster import HOST, free_ports
 
 CACHE = Path(__file__).resolve().parents[2] / "var" / "cache"
+JARS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "streamlog"
+"""For all checkouts."""
 READY_WITHIN_S = 90.0
 
 
@@ -21,6 +26,21 @@ def require(tool: str, package: str) -> None:
     """Raises RuntimeError unless the tool is installed."""
     if shutil.which(tool) is None:
         raise RuntimeError(f"{tool} is missing; install {package}")
+
+
+async def install_jars(pom_name: str, folder: str) -> None:
+    """Bring all jars that a file of this folder names into one of JARS, or none. Raises RuntimeError."""
+    require("java", "Java 17 or newer")
+    libs = JARS / folder
+    if not libs.exists():
+        require("mvn", "Maven")
+        libs.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=libs.parent) as scratch:
+            pom, jars = Path(__file__).with_name(pom_name), libs.parent / scratch / "jars"
+            goal = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
+            await output_of("Maven", ["mvn", "-q", "-B", "-f", str(pom), *goal])
+            if not libs.exists():  # another checkout may have been faster
+                jars.rename(libs)
 
 
 class Peer(System):

@@ -55,7 +55,8 @@ async def measure(
         print(f"{kind.name}: starting …", file=sys.stderr)
         try:
             async with kind.running() as system:
-                await asyncio.wait_for(warm_up(system, amounts), WORKLOAD_WITHIN_S)
+                if set(left) - QUEUES.keys():  # Those have a warm-up of their own.
+                    await asyncio.wait_for(warm_up(system, amounts), WORKLOAD_WITHIN_S)
                 while left:
                     name, begin = left.pop(0), time.perf_counter()
                     async with asyncio.timeout(WORKLOAD_WITHIN_S):

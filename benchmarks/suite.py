@@ -126,7 +126,6 @@ def _flat(case: str, title: str) -> list[Line]:
 
 
 QUEUES = {
-    "queue-1": _queue(1),
     "queue-50-prefetch-100": _queue(50, 100, goal=1),
     "queue-latency": Workload(
         queues.latency,
@@ -138,6 +137,7 @@ QUEUES = {
         in_quick_run=False,
     ),
     "queue-50": _queue(50, goal=1),
+    "queue-1": _queue(1),
     "queue-500": _queue(500),
     "queue-backlog": Workload(
         queues.backlog,
@@ -146,7 +146,7 @@ QUEUES = {
         in_quick_run=False,
     ),
 }
-"""The peers are warm when 50 workers come."""
+"""The first two also warm the peers for queue-50."""
 
 SUITE = {
     "events": Workload(

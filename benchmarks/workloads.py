@@ -74,8 +74,6 @@ FULL = Amounts(
 
 async def warm_up(system: System, amounts: Amounts) -> None:
     """Requests that are not timed: a Java broker is slow until its code has been compiled."""
-    if not system.clients:
-        return
     async with system.topic("warm-up", PARTITIONS) as topic:
         sent = await system.client("crowd", topic, records=amounts.crowd, clients=16)
         await system.read_back(topic, sent["records"])

@@ -138,6 +138,12 @@ QUEUES = {
     ),
     "queue-50": _queue(50, goal=1),
     "queue-1": _queue(1),
+    "queue-50-java": Workload(
+        partial(queues.rate, workers=50, java=True),
+        Line("50 share consumers in Java, on both [messages/s]", "records_per_s", KAFKA),
+        *_cpu(),
+        in_quick_run=False,
+    ),
     "queue-500": _queue(500),
     "queue-backlog": Workload(
         queues.backlog,

@@ -166,8 +166,8 @@ fuzz: install  ## Feed the decoders mutated input: MINUTES=60, TARGET= for one o
 	$(BIN)/python -m jepsen_like.fuzz $(if $(MINUTES),--minutes $(MINUTES)) \
 	  $(if $(TARGET),--target $(TARGET)) $(if $(SEED),--seed $(SEED))
 
-bench: install  ## Beside Kafka and NATS on this machine; QUICK=1 for five minutes, SECURE=1 with TLS and logins, KAFKA=1 Kafka's clients alone.
-	$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(if $(SECURE),--secure) $(if $(KAFKA),--kafka)
+bench: install  ## Beside Kafka and NATS on this machine; QUICK=1 for five minutes, SECURE=1 with TLS and logins, KAFKA=1 Kafka's clients alone, QUEUES=1 queues alone.
+	$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(if $(SECURE),--secure) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues)
 
 cluster: install  ## Three nodes on loopback until Ctrl-C.
 	$(BIN)/streamlog dev --nodes 3

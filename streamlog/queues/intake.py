@@ -199,15 +199,12 @@ class Intake:
 
     def _take_turn(self, partition: PartitionId, level: range, *, is_wanted: bool = False) -> None:
         offset, now = self._position(partition, level), self._now()
-        stop, has_room = (
-            offset + TURN_RECORDS,
-            partial(self._queue.open.has_room, level[0], is_wanted=is_wanted),
-        )
+        stop = offset + TURN_RECORDS
+        has_room = partial(self._queue.open.has_room, level[0], is_wanted=is_wanted)
         while batch := self._logs.cached(partition, offset):
             end = batch.header.end_offset
-            offset = self._admit(
-                partition, level, batch, range(offset, min(stop, end)), now, has_room
-            )
+            offsets = range(offset, min(stop, end))
+            offset = self._admit(partition, level, batch, offsets, now, has_room)
             if offset < end:
                 break
         self._advance(partition, level, offset)

@@ -132,12 +132,7 @@ class Queue:
         if not request.wait_ms and len(self._queue.open.by_phase[READY]) <= request.max_messages:
             await self._catch_up()
         if only is not None:
-            with suppress(TimeoutError, StreamlogError):
-                async with asyncio.timeout(CATCH_UP_S):
-                    while not self._queue.open.has_offers(only) and await self._intake.read_for(
-                        only
-                    ):
-                        await asyncio.sleep(0)
+            await self._read_for(only)
         if self._has_ended:
             raise self._restarting()
         receiver = _Receiver(request, only)
@@ -339,6 +334,13 @@ class Queue:
                 while not self._intake.has_reached(ends):
                     self._has_read.clear()
                     await self._has_read.wait()
+
+    async def _read_for(self, only: frozenset[PartitionId]) -> None:
+        """Until one of these partitions has a message, if they answer soon."""
+        with suppress(TimeoutError, StreamlogError):
+            async with asyncio.timeout(CATCH_UP_S):
+                while not self._queue.open.has_offers(only) and await self._intake.read_for(only):
+                    await asyncio.sleep(0)
 
     # Rounds.
 

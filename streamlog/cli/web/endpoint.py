@@ -34,7 +34,9 @@ class Endpoint(NamedTuple):
         from streamlog.client.connections.credential_files import read_file
 
         if (address := split_address(bind)) is None:
-            raise CommandFailed(f"--bind {bind!r} is not host:port", EXIT_USAGE)
+            raise CommandFailed(
+                f"--bind {bind!r} is not host:port, such as 127.0.0.1:8080", EXIT_USAGE
+            )
         if not (cert_file or key_file):
             return cls(*address)
         if not (cert_file and key_file):

@@ -97,6 +97,7 @@ test-exhaustive: install  ## What CI has no time for: 220 more seeds, the other 
 	$(BIN)/pytest -n $(JOBS) --dist worksteal -m exhaustive -rR --reruns $(RERUNS)
 
 # How help is laid out depends on typer's version; old packages warn of what has changed since.
+# The tests of escaping and alerts need packages of the group dev.
 test-lowest: install  ## Tests with the oldest versions of other packages that pyproject.toml allows.
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(VENV)/lowest
 	$(BIN)/uv pip install --quiet --python $(VENV)/lowest --resolution lowest-direct --editable '.[server,postgres]' \
@@ -104,7 +105,8 @@ test-lowest: install  ## Tests with the oldest versions of other packages that p
 	$(VENV)/lowest/bin/python -m pytest -W ignore::DeprecationWarning -n $(JOBS) -rR --reruns $(RERUNS) \
 	  tests/unit/streamlog/cli tests/unit/streamlog/client/connections tests/unit/streamlog/host \
 	  tests/unit/streamlog/server/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
-	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py
+	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py \
+	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/server/metrics/test_alerts.py
 
 test-engines: install  ## Read with real Spark, Dask, Polars and pandas; needs Java 17 and 1.5 GB.
 	test -x $(VENV)/engines/bin/python || $(BIN)/python -m venv --without-pip $(VENV)/engines

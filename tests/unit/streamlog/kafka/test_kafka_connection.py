@@ -305,3 +305,13 @@ def test_quotas_delay(make, quota, body):
     client, began_s = world.kafka(token=world.admin), world.scheduler.now
     assert all(client.ask(body) for _ in range(7))
     assert 4.5 < world.scheduler.now - began_s < 7
+
+
+def test_a_failed_login_is_counted_for_the_alert():
+    world = ClosedKafkaWorld()
+    assert world.kafka().bearer("wrong").error_code
+    life = world.node(1).life
+    assert life
+    refused = life.node.counters.broker.refused
+    assert refused == {("Kafka/SaslAuthenticate", "AUTHENTICATION_FAILED"): 1}
+    world.dispose()

@@ -6,7 +6,6 @@ from streamlog.client import AuthenticationFailed, Security
 from streamlog.model.node_security import NodeSecurity
 from streamlog.server.operations import Operations
 from tests.fakes.client_world import ClientWorld
-from tests.fakes.kafka_world import ClosedKafkaWorld
 
 
 @pytest.fixture
@@ -29,13 +28,6 @@ def test_failed_logins_are_counted_from_zero(world):
     with pytest.raises(AuthenticationFailed):
         world.complete(world.client(Security(user="alice", password="wrong")).admin().who_am_i())
     assert scrape(world, "streamlog_logins_failed_total ") == ["1.0"]
-
-
-def test_failed_logins_of_kafka_clients_count_too():
-    world = ClosedKafkaWorld()
-    assert world.kafka().bearer("wrong").error_code
-    assert scrape(world, "streamlog_logins_failed_total ") == ["1.0"]
-    world.dispose()
 
 
 def test_a_node_without_a_certificate_tells_of_none(world):

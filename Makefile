@@ -79,7 +79,7 @@ check: lint  ## Lint and the fast tests; a few minutes.
 	$(BIN)/pytest -q -n $(JOBS) --dist worksteal -m "not long and not exhaustive" tests/unit tests/architecture tests/scenarios \
 	  tests/compatibility/test_surface.py
 
-test: lint  ## Lint, and the tests that show that it works; some fifteen minutes on two cores.
+test: lint  ## Lint, and the tests that show that it works; some twenty minutes on two cores.
 	$(BIN)/pytest -n $(JOBS) --dist worksteal -m "not long and not exhaustive" -rR --reruns $(RERUNS)
 
 LONG = $(BIN)/pytest -n $(JOBS) --dist worksteal -m "long and not exhaustive" -rR --reruns $(RERUNS)

@@ -1,6 +1,6 @@
 """The public surface as a list of facts, so that those of two versions can be compared.
 
-    cd TREE_OF_3487d84 && .venv/bin/python PATH_TO/surface.py > PATH_TO/surface-3487d84.json
+    cd TREE_OF_COMMIT && .venv/bin/python PATH_TO/surface.py > PATH_TO/surface-COMMIT.json
 
 A subject is what somebody uses: a call, a command, a setting. It offers facts that users may have
 built on, and demands what they have to give. A later version offers at least as much, and demands no
@@ -26,14 +26,13 @@ import streamlog.client.sync
 from streamlog.cli.documentation import leaves
 from streamlog.cli.main import build
 from streamlog.model.errors import Reason
-from streamlog.model.settings import setting as setting_module
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.model.settings.setting import IntegerSetting
+from streamlog.model.settings.queue import QUEUE_SETTINGS
+from streamlog.model.settings.setting import FORMER_KEYS, IntegerSetting
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.server.metrics.catalog import SECTIONS
 
-FORMER_KEYS: Mapping[str, str] = getattr(setting_module, "FORMER_KEYS", {})
-"""Of settings that were renamed; 3487d84 had none."""
+SETTINGS = {"node": NODE_SETTINGS, "topic": TOPIC_SETTINGS, "queue": QUEUE_SETTINGS}
 LOG_EVENTS = Path(streamlog.client.__file__).parents[2] / "docs" / "log-events.md"
 
 
@@ -53,7 +52,7 @@ def surface() -> dict[str, Facts]:
     root: Any = typer.main.get_command(build())
     for path, command in [("streamlog", root), *leaves(root)]:
         found[path] = _of_command(command)
-    for kind, settings in (("node", NODE_SETTINGS), ("topic", TOPIC_SETTINGS)):
+    for kind, settings in SETTINGS.items():
         for key, setting in settings.items():
             live = ["live"] if setting.live else []
             choices = [f"accepts {each}" for each in getattr(setting, "choices", ())]
@@ -77,7 +76,7 @@ def ranges() -> dict[str, list[int]]:
     """Lowest and highest value of each setting that is a number."""
     return {
         key: [setting.minimum, setting.maximum]
-        for settings in (NODE_SETTINGS, TOPIC_SETTINGS)
+        for settings in SETTINGS.values()
         for key, setting in settings.items()
         if isinstance(setting, IntegerSetting)
     }
@@ -143,6 +142,7 @@ def of_signature(signature: inspect.Signature, skip: int = 0) -> Facts:
             demands.append(name)
         else:
             default = getattr(parameter.default, "__name__", repr(parameter.default))
+            default = re.sub(r"<[\w.]+\.(\w+) object at \w+>", r"a \1", default)
             offers.append(f"default of {name} is {default}")
     return Facts(offers, demands)
 

@@ -14,7 +14,7 @@ from streamlog.cli.node.local_cluster import LocalCluster
 from tests.fakes.cli_shell import TIMEOUT_S
 
 FOLDER = Path(__file__).parent
-PROGRAMS = sorted((FOLDER / "programs").glob("*.py"))
+PROGRAMS = [FOLDER / "programs" / name for name in ("blocking.py", "with_asyncio.py")]
 
 
 def run(*command: str | Path, **environment: str) -> None:
@@ -35,6 +35,23 @@ def run(*command: str | Path, **environment: str) -> None:
 def test_programs_of_3487d84_run_unchanged(program: Path, cluster: LocalCluster) -> None:
     """Every call and argument that there was, and results read as programs read them."""
     run(sys.executable, program, cluster.bootstrap)
+
+
+async def test_the_program_of_1133edc_runs_unchanged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It uses `Client`, queues and scheduled messages on a node that requires logins."""
+    password = tmp_path / "password"
+    password.touch(0o600)
+    password.write_text("the password of the administrator")
+    monkeypatch.setenv("STREAMLOG_ADMIN_PASSWORD_FILE", str(password))
+    secured = LocalCluster(tmp_path / "nodes", nodes=1)
+    try:
+        await secured.start()
+        program = FOLDER / "programs" / "of_1133edc.py"
+        run(sys.executable, program, secured.bootstrap, ADMIN_PASSWORD=password.read_text())
+    finally:
+        secured.kill_all()
 
 
 def test_commands_of_3487d84_run_unchanged(tmp_path: Path, cluster: LocalCluster) -> None:

@@ -13,13 +13,17 @@ import typer.main
 
 from streamlog.cli.documentation import leaves
 from streamlog.cli.main import build
-from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.setting import current_key
-from streamlog.model.settings.topic import TOPIC_SETTINGS
-from tests.compatibility.surface import Facts, breaks, of_signature, surface
+from tests.compatibility.surface import SETTINGS, Facts, breaks, of_signature, surface
 
-RECORDED = json.loads((Path(__file__).parent / "surface-3487d84.json").read_text())
-SURFACE = {subject: Facts(*facts) for subject, facts in RECORDED["surface"].items()}
+RECORDED = {
+    commit: json.loads((Path(__file__).parent / f"surface-{commit}.json").read_text())
+    for commit in ("3487d84", "1133edc")
+}
+SURFACES = {
+    commit: {subject: Facts(*facts) for subject, facts in recorded["surface"].items()}
+    for commit, recorded in RECORDED.items()
+}
 COMMANDS: dict[str, Any] = dict(leaves(typer.main.get_command(build())))
 
 
@@ -29,28 +33,38 @@ NO_BREAKS = {
 """What looks like a break and is none, with the reason."""
 
 
-def test_nothing_is_missing() -> None:
+@pytest.mark.parametrize("commit", RECORDED)
+def test_nothing_is_missing(commit: str) -> None:
     """Names, arguments, their defaults and places, commands, options, settings, metrics, events."""
-    missed = [each for each in breaks(SURFACE, surface()) if each not in NO_BREAKS]
+    missed = [each for each in breaks(SURFACES[commit], surface()) if each not in NO_BREAKS]
     assert not missed, "\n".join(missed)
 
 
-@pytest.mark.parametrize("key", RECORDED["ranges"])
-def test_settings_take_the_values_they_took(key: str) -> None:
+@pytest.mark.parametrize("commit", RECORDED)
+def test_settings_take_the_values_they_took(commit: str) -> None:
     """From the lowest to the highest."""
-    setting = {**NODE_SETTINGS, **TOPIC_SETTINGS}[current_key(key)]
-    for value in RECORDED["ranges"][key]:
-        setting.parse(str(value))
+    settings = {key: each for kind in SETTINGS.values() for key, each in kind.items()}
+    for key, values in RECORDED[commit]["ranges"].items():
+        for value in values:
+            settings[current_key(key)].parse(str(value))
 
 
-@pytest.mark.parametrize("path", [path for path in SURFACE if path.startswith("streamlog ")])
-def test_commands_are_parsed(path: str) -> None:
+@pytest.mark.parametrize(
+    ("commit", "path"),
+    [
+        (commit, path)
+        for commit in SURFACES
+        for path in SURFACES[commit]
+        if path.startswith("streamlog ")
+    ],
+)
+def test_commands_are_parsed(commit: str, path: str) -> None:
     """With each option by each of its names."""
     words: dict[str, list[str]] = {}
-    for fact in SURFACE[path].offers:
+    for fact in SURFACES[commit][path].offers:
         name, _, told = fact.partition(" takes ")
         if told == "a value":
-            words[name] = [name, "1"]
+            words[name] = [name, "1d" if name == "--expires-in" else "1"]
         elif told:
             words[name] = [name]
         elif " accepts " in fact:

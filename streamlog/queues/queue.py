@@ -198,6 +198,7 @@ class Queue:
                 record=original,
                 deliveries=delivery.attempts,
                 first_delivered_at_ms=delivery.first_at_ms,
+                last_delivery=self._queue.is_last(delivery),
             )
         return response
 
@@ -318,6 +319,7 @@ class Queue:
             problems=problems[:PROBLEMS_MAX],
             totals=queue.head.totals,
         )
+        status.backlog = status.ready + status.leased + status.delayed + status.unread
         return pb.QueueDescription(
             name=self.name,
             definition=queue.definition,

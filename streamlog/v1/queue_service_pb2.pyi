@@ -98,23 +98,29 @@ class QueueDefinition(_message.Message):
     def __init__(self, bindings: _Optional[_Iterable[_Union[Binding, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., labels: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
-    __slots__ = ("deliveries", "redeliveries", "acknowledged", "dead_letters", "expired", "deleted")
+    __slots__ = ("deliveries", "redeliveries", "acknowledged", "dead_letters", "expired", "deleted", "purged", "filtered", "redriven")
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
+    PURGED_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     deliveries: int
     redeliveries: int
     acknowledged: int
     dead_letters: int
     expired: int
     deleted: int
-    def __init__(self, deliveries: _Optional[int] = ..., redeliveries: _Optional[int] = ..., acknowledged: _Optional[int] = ..., dead_letters: _Optional[int] = ..., expired: _Optional[int] = ..., deleted: _Optional[int] = ...) -> None: ...
+    purged: int
+    filtered: int
+    redriven: int
+    def __init__(self, deliveries: _Optional[int] = ..., redeliveries: _Optional[int] = ..., acknowledged: _Optional[int] = ..., dead_letters: _Optional[int] = ..., expired: _Optional[int] = ..., deleted: _Optional[int] = ..., purged: _Optional[int] = ..., filtered: _Optional[int] = ..., redriven: _Optional[int] = ...) -> None: ...
 
 class QueueStatus(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "dead", "unread", "oldest_age_ms", "waiting_receivers", "paused", "problems", "totals", "coordinator")
+    __slots__ = ("ready", "leased", "delayed", "dead", "unread", "oldest_age_ms", "waiting_receivers", "paused", "problems", "totals", "coordinator", "backlog", "retention_used_percent", "holds_retention")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -126,6 +132,9 @@ class QueueStatus(_message.Message):
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     TOTALS_FIELD_NUMBER: _ClassVar[int]
     COORDINATOR_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_USED_PERCENT_FIELD_NUMBER: _ClassVar[int]
+    HOLDS_RETENTION_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -137,19 +146,24 @@ class QueueStatus(_message.Message):
     problems: _containers.RepeatedScalarFieldContainer[str]
     totals: QueueTotals
     coordinator: int
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead: _Optional[int] = ..., unread: _Optional[int] = ..., oldest_age_ms: _Optional[int] = ..., waiting_receivers: _Optional[int] = ..., paused: _Optional[str] = ..., problems: _Optional[_Iterable[str]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., coordinator: _Optional[int] = ...) -> None: ...
+    backlog: int
+    retention_used_percent: int
+    holds_retention: bool
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead: _Optional[int] = ..., unread: _Optional[int] = ..., oldest_age_ms: _Optional[int] = ..., waiting_receivers: _Optional[int] = ..., paused: _Optional[str] = ..., problems: _Optional[_Iterable[str]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., coordinator: _Optional[int] = ..., backlog: _Optional[int] = ..., retention_used_percent: _Optional[int] = ..., holds_retention: bool = ...) -> None: ...
 
 class QueueDescription(_message.Message):
-    __slots__ = ("name", "definition", "status", "created_at_ms")
+    __slots__ = ("name", "definition", "status", "created_at_ms", "owner")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: QueueDefinition
     status: QueueStatus
     created_at_ms: int
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., status: _Optional[_Union[QueueStatus, _Mapping]] = ..., created_at_ms: _Optional[int] = ...) -> None: ...
+    owner: str
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., status: _Optional[_Union[QueueStatus, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("queue", "definition", "from_end", "validate_only")
@@ -170,18 +184,20 @@ class CreateQueueResponse(_message.Message):
     def __init__(self, created: bool = ...) -> None: ...
 
 class AlterQueueRequest(_message.Message):
-    __slots__ = ("queue", "definition", "reset_settings", "remove_labels", "from_end")
+    __slots__ = ("queue", "definition", "reset_settings", "remove_labels", "from_end", "take_ownership")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     RESET_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     REMOVE_LABELS_FIELD_NUMBER: _ClassVar[int]
     FROM_END_FIELD_NUMBER: _ClassVar[int]
+    TAKE_OWNERSHIP_FIELD_NUMBER: _ClassVar[int]
     queue: str
     definition: QueueDefinition
     reset_settings: _containers.RepeatedScalarFieldContainer[str]
     remove_labels: _containers.RepeatedScalarFieldContainer[str]
     from_end: bool
-    def __init__(self, queue: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., reset_settings: _Optional[_Iterable[str]] = ..., remove_labels: _Optional[_Iterable[str]] = ..., from_end: bool = ...) -> None: ...
+    take_ownership: bool
+    def __init__(self, queue: _Optional[str] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., reset_settings: _Optional[_Iterable[str]] = ..., remove_labels: _Optional[_Iterable[str]] = ..., from_end: bool = ..., take_ownership: bool = ...) -> None: ...
 
 class AlterQueueResponse(_message.Message):
     __slots__ = ("definition",)
@@ -262,7 +278,7 @@ class QueuePartitions(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueueMessage(_message.Message):
-    __slots__ = ("receipt", "topic", "partition", "offset", "timestamp_ms", "record", "deliveries", "first_delivered_at_ms")
+    __slots__ = ("receipt", "topic", "partition", "offset", "timestamp_ms", "record", "deliveries", "first_delivered_at_ms", "last_delivery")
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -271,6 +287,7 @@ class QueueMessage(_message.Message):
     RECORD_FIELD_NUMBER: _ClassVar[int]
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     FIRST_DELIVERED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_DELIVERY_FIELD_NUMBER: _ClassVar[int]
     receipt: bytes
     topic: str
     partition: int
@@ -279,7 +296,8 @@ class QueueMessage(_message.Message):
     record: _record_pb2.Record
     deliveries: int
     first_delivered_at_ms: int
-    def __init__(self, receipt: _Optional[bytes] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., deliveries: _Optional[int] = ..., first_delivered_at_ms: _Optional[int] = ...) -> None: ...
+    last_delivery: bool
+    def __init__(self, receipt: _Optional[bytes] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., deliveries: _Optional[int] = ..., first_delivered_at_ms: _Optional[int] = ..., last_delivery: bool = ...) -> None: ...
 
 class ReceiveResponse(_message.Message):
     __slots__ = ("messages", "lease_ms", "waited_ms")

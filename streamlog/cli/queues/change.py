@@ -104,6 +104,12 @@ async def alter(
         list[str] | None, typer.Option("--remove-label", metavar="NAME", help="May be repeated.")
     ] = None,
     from_end: FromEnd = False,
+    take_ownership: Annotated[
+        bool,
+        typer.Option(
+            "--take-ownership", help="Become the owner, whose permissions the queue works with."
+        ),
+    ] = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -118,7 +124,7 @@ async def alter(
     config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
     if not topics and (from_end or any(wanted.values())):
         raise CommandFailed("filters and --from-end need the --topic they are for", EXIT_USAGE)
-    if not (config or unset or topics or unbind or named or remove_labels):
+    if not (config or unset or topics or unbind or named or remove_labels or take_ownership):
         raise CommandFailed("nothing to change: give --set KEY=VALUE or --topic TOPIC", EXIT_USAGE)
     if both := (set(topics) & set(unbind)) | (set(config) & set(unset or ())):
         raise CommandFailed(f"{min(both)} is both given and taken away", EXIT_USAGE)
@@ -143,6 +149,7 @@ async def alter(
         labels=named,
         remove_labels=remove_labels or (),
         from_end=from_end,
+        take_ownership=take_ownership,
     )
     after = definition_of(await admin.describe_queue(queue))
     after["settings"] = [row for row in after["settings"] if row["from"] == "queue"]

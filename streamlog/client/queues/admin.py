@@ -22,7 +22,22 @@ DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
 
 @dataclass(frozen=True, slots=True)
 class QueueTotals:
-    """Since the queue was made. `deleted`: offsets that retention took before the queue was done."""
+    """Counts what has happened to a queue's messages since the queue was created.
+
+    A message that has left the queue is in exactly one of `acknowledged`, `dead_letters`,
+    `expired`, `deleted`, `purged` and `filtered`.
+
+    Attributes:
+        deliveries: Leases that were granted.
+        redeliveries: Deliveries that were not the first of their message.
+        acknowledged: Messages that a worker has acknowledged.
+        dead_letters: Messages that were stored in the dead-letter topic.
+        expired: Messages that were skipped because they had expired.
+        deleted: Messages that retention or an operator deleted from their topic first.
+        purged: Messages that were dropped by a purge, or because their topic was unbound.
+        filtered: Records that passed none of the queue's filters.
+        redriven: Dead letters that entered the queue again.
+    """
 
     deliveries: int
     redeliveries: int
@@ -30,17 +45,35 @@ class QueueTotals:
     dead_letters: int
     expired: int
     deleted: int
+    purged: int = 0
+    filtered: int = 0
+    redriven: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class QueueDescription:
-    """A queue, and how many of its open messages are `ready`, `leased`, `delayed`, or `dead` and not yet
-    in the dead-letter topic. At most `unread` more wait in its topics. `paused` says why it is."""
+    """Describes a queue and counts its messages.
+
+    Attributes:
+        settings: The settings that differ from their defaults.
+        ready: Messages that wait for a worker, or for an earlier message with their key.
+        leased: Messages that a worker has.
+        delayed: Messages that wait for their retry.
+        dead: Messages that are on their way to the dead-letter topic. `list_dead_letters` returns
+            those that have arrived there.
+        unread: Records that wait in the topics because the queue has not read them yet.
+        paused: Why the queue is paused, or "" if it is not.
+        problems: What the queue cannot do at the moment, and why.
+        coordinator: The id of the node that runs the queue.
+        owner: The user whose permissions the queue needs for its own work, or "".
+        backlog: The sum of `ready`, `leased`, `delayed` and `unread`.
+        retention_used_percent: How much of its topic's retention the oldest message has used up.
+        holds_retention: Whether the queue keeps retention from deleting its backlog.
+    """
 
     name: str
     bindings: tuple[Binding, ...]
     settings: Mapping[str, str]
-    """Those that differ from their defaults."""
     labels: Mapping[str, str]
     created_at_ms: int
     ready: int
@@ -54,6 +87,10 @@ class QueueDescription:
     problems: tuple[str, ...]
     totals: QueueTotals
     coordinator: int
+    owner: str = ""
+    backlog: int = 0
+    retention_used_percent: int = 0
+    holds_retention: bool = False
 
 
 class QueueOperations:
@@ -114,6 +151,7 @@ class QueueOperations:
         labels: Mapping[str, str] | None = None,
         remove_labels: Iterable[str] = (),
         from_end: bool = False,
+        take_ownership: bool = False,
     ) -> None:
         """Change a queue while its workers go on.
 
@@ -125,6 +163,7 @@ class QueueOperations:
             labels: To set.
             remove_labels: Their names.
             from_end: Leave out the records that newly bound topics have already.
+            take_ownership: Make the caller the owner, whose permissions the queue works with.
         """
         check_text(name=name)
         request = pb.AlterQueueRequest(
@@ -133,6 +172,7 @@ class QueueOperations:
             reset_settings=texts("reset", reset),
             remove_labels=texts("remove_labels", remove_labels),
             from_end=bool(from_end),
+            take_ownership=bool(take_ownership),
         )
         await call_queues(self._metadata, request, pb.AlterQueueResponse)
 
@@ -182,5 +222,6 @@ def _described(told: pb.QueueDescription) -> QueueDescription:
         settings=dict(sorted(told.definition.settings.items())),
         labels=dict(sorted(told.definition.labels.items())),
         created_at_ms=told.created_at_ms,
+        owner=told.owner,
         totals=view(QueueTotals, told.status.totals),
     )

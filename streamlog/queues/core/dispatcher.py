@@ -211,10 +211,14 @@ class Dispatcher:
             self._failed(id_, None, how.error or "rejected", now)
         return pb.SETTLE_RESULT_OK
 
+    def is_last(self, delivery: Delivery) -> bool:
+        """Return whether the message becomes a dead letter if this delivery fails."""
+        config = self.config
+        return 0 < config.max_deliveries <= delivery.attempts and bool(config.dead_letter_topic)
+
     def _failed(self, id_: int, delay_ms: int | None, error: str, now: Now) -> None:
         """Without a delay it is not tried again."""
-        was_last = 0 < self.config.max_deliveries <= self.open.delivery(id_).attempts
-        if delay_ms is None or (was_last and self.config.dead_letter_topic):
+        if delay_ms is None or self.is_last(self.open.delivery(id_)):
             self._put(id_, DEAD, error)
         else:
             self._wait(id_, DELAYED, delay_ms, now)

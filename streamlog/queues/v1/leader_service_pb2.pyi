@@ -1,3 +1,4 @@
+from streamlog.queues.v1 import owner_pb2 as _owner_pb2
 from streamlog.v1 import error_pb2 as _error_pb2
 from streamlog.v1 import record_pb2 as _record_pb2
 from google.protobuf.internal import containers as _containers
@@ -32,12 +33,14 @@ class CallResponse(_message.Message):
     def __init__(self, id: _Optional[int] = ..., response: _Optional[bytes] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class Forwarded(_message.Message):
-    __slots__ = ("request", "topics")
+    __slots__ = ("request", "topics", "owner")
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     request: bytes
     topics: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
+    owner: _owner_pb2.Owner
+    def __init__(self, request: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ...) -> None: ...
 
 class ForwardedAnswer(_message.Message):
     __slots__ = ("response", "topics")

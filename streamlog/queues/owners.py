@@ -1,0 +1,45 @@
+"""Checks the permissions of work that the cluster does on a user's behalf.
+
+A queue stores dead letters, and a scheduled message is sent, long after the call that asked for it
+has ended. Such work remembers its owner, and it is held while the owner lacks a permission that it
+needs.
+"""
+
+from __future__ import annotations
+
+from replication.ports import Call
+from streamlog.access.permit import UserPermit
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import OIDC, USER, Operation, ResourceType, resource_text
+from streamlog.queues.v1.owner_pb2 import Owner
+
+
+def owner_of(call: Call) -> Owner | None:
+    """Return the user who makes the call, or None for a node or a caller who has not logged in."""
+    if not isinstance(call.permit, UserPermit):
+        return None
+    identity = call.permit.identity
+    return Owner(user=identity.user, given_roles=identity.given_roles)
+
+
+def lacking(
+    view: ClusterView,
+    owner: Owner | None,
+    operation: Operation,
+    resource_type: ResourceType,
+    name: str,
+) -> str:
+    """Return why the owner may not do this now, or "" if it may.
+
+    Work without an owner is always allowed. It was set up without a login, or by an older release.
+    """
+    if owner is None or not owner.user:
+        return ""
+    policy = view.policy
+    if owner.user not in policy.users and not owner.user.startswith(OIDC):
+        return f"the owner {USER}{owner.user} has been deleted"
+    principals = policy.principals_of(owner.user, owner.given_roles)
+    if policy.decide(principals, operation, resource_type, name).allowed:
+        return ""
+    resource = resource_text(resource_type, name)
+    return f"the owner {USER}{owner.user} may not {operation.name} {resource}"

@@ -1,0 +1,63 @@
+"""Passwords are removed from URLs and connection strings, and all other text stays as it is."""
+
+import json
+
+import pytest
+
+from streamlog.model.redaction import redact_urls
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("https://hook:secret@hooks.example/orders", "https://[redacted]@hooks.example/orders"),
+        ("https://a-token@git.example/@ann", "https://[redacted]@git.example/@ann"),
+        ("redis://:secret@[::1]:6379/0", "redis://[redacted]@[::1]:6379/0"),
+        ("postgresql://app:p@s/s?w#o'rd@db/shop", "postgresql://[redacted]@db/shop"),
+        ("postgresql://app:se/cret@db/shop", "postgresql://[redacted]@db/shop"),
+        ("'https://a:geheim-ä@h' is wrong", "'https://[redacted]@h' is wrong"),
+        (
+            "http://a:1,http://u:p@b,http://u:q@c",
+            "http://a:1,http://[redacted]@b,http://[redacted]@c",
+        ),
+        (r'{"url": "https:\/\/u:p@h\/x"}', r'{"url": "https:\/\/[redacted]@h\/x"}'),
+        ("postgresql://db?password=secret&user=a", "postgresql://db?password=[redacted]&user=a"),
+        ("https://h/x?a=1&access_token=secret", "https://h/x?a=1&access_token=[redacted]"),
+        ("host=db password=se&cret user=a", "host=db password=[redacted] user=a"),
+        (r"host=db password = 'it\'s secret' user=a", "host=db password = [redacted] user=a"),
+    ],
+)
+def test_a_secret_is_replaced_and_the_rest_is_kept(text, expected):
+    assert redact_urls(text) == expected
+    assert redact_urls(expected) == expected
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "ann@example.com",
+        "1@127.0.0.1:9092,2@127.0.0.1:9093",
+        "https://example.com:8443/users/@ann?mail=ann@example.com",
+        "https://[::1]:8443/@ann",
+        '{"url":"https://example.com:8443","owner":"ann@example.com"}',
+        "see https://example.com or write to ann@example.com",
+        "admin.password.file=/etc/password",
+    ],
+)
+def test_text_without_a_secret_is_unchanged(text):
+    assert redact_urls(text) == text
+
+
+def test_json_stays_valid():
+    label = json.dumps({"endpoint": 'https://u:se"cret@h/?token=abc', "raw": True})
+    assert json.loads(redact_urls(label)) == {
+        "endpoint": "https://[redacted]@h/?token=[redacted]",
+        "raw": True,
+    }
+
+
+@pytest.mark.parametrize("piece", ["://", "://a:", "?", "&a", "password ", "\\", "["])
+def test_long_repetitive_text_does_not_take_quadratic_time(piece):
+    text = "= @ x://" + piece * 100_000
+    assert redact_urls(text) == text

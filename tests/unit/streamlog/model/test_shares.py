@@ -1,0 +1,44 @@
+"""The rule that divides a limit among users."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from streamlog.model.shares import ANONYMOUS, Shares, ceiling
+
+
+def fill(shares, user):
+    while shares.fits(user):
+        shares.take(user)
+    return shares.held(user)
+
+
+@pytest.mark.parametrize("user", [ANONYMOUS, "alice"])
+@pytest.mark.parametrize("limit", [0, 1, 7, 256])
+def test_a_user_who_is_alone_gets_exactly_the_limit(user, limit):
+    assert not Shares(limit).fits(user, limit + 1)
+    assert fill(Shares(limit), user) == limit
+
+
+def test_each_further_user_gets_half_of_the_remaining_reserve():
+    shares = Shares(256)
+    assert [fill(shares, user) for user in "abcde"] == [256, 32, 16, 8, 4]
+
+
+def test_the_largest_user_cannot_take_what_a_small_user_releases():
+    shares = Shares(256)
+    fill(shares, "large")
+    with shares.holding("small", 10):
+        assert shares.used == 266
+    assert (shares.room("large"), shares.room("small")) == (0, 32)
+
+
+@given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(-60, 60))))
+def test_the_total_stays_below_the_ceiling(steps):
+    shares = Shares(100)
+    for user, amount in steps:
+        if amount < 0:
+            shares.give(user, min(-amount, shares.held(user)))
+        elif shares.fits(user, amount):
+            shares.take(user, amount)
+        assert shares.used == sum(map(shares.held, "abc")) < ceiling(100)

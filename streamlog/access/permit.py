@@ -64,13 +64,13 @@ class UserPermit(Permit):
         """Raises unless the user has all that the rule needs for it."""
         for right in self._rule.needs:
             if resources := _resources(right, request):
-                self._check(right, resources)
+                self.check(right, resources)
                 self._needed[right] = resources
 
     def check_again(self) -> None:
         """The policy has changed. Raises when the call must end."""
         for right, resources in self._needed.items():
-            self._check(right, resources)
+            self.check(right, resources)
         if self._changed is not None:
             self._changed()
 
@@ -80,7 +80,8 @@ class UserPermit(Permit):
         assert self._rule.each is not None
         return self._rule.each
 
-    def _check(self, right: Right, resources: Iterable[str | int]) -> None:
+    def check(self, right: Right, resources: Iterable[str | int]) -> None:
+        """Raise PERMISSION_DENIED unless the user has the right on each of the resources."""
         state = self._view.state
         for resource in resources:
             if (name := self._name_of(resource)) is not None:

@@ -90,7 +90,7 @@ class Broker:
         tasks: TaskOwner,
     ) -> None:
         self._access = access
-        self._retention = retention
+        self.retention = retention
         self._replicas = replicas
         self._recovery = recovery
         self._operations = operations
@@ -117,7 +117,7 @@ class Broker:
         """Take calls from now on."""
         self._cluster.on_replicas_changed(self.partitions.drop_removed)
         self._tasks.start(
-            run_rounds(self._retention.round, lambda: self._settings.now.retention_check_ms),
+            run_rounds(self.retention.round, lambda: self._settings.now.retention_check_ms),
             "retention",
         )
         self._tasks.start(

@@ -4,25 +4,31 @@ Every replica closes segments that are stale; only the leader decides where the 
 control entry that every replica carries out, so that all of them begin at the same offset. A
 reader that stands in what goes is told OFFSET_OUT_OF_RANGE, with the range.
 
-While the time is not certain (`replication.cluster_clock`) nothing goes by its age.
+While the time is not certain (`replication.cluster_clock`) nothing goes by its age. A queue can
+hold retention back (`streamlog.queues.holds`); nothing goes while the holds are not known.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, cast
 
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.raft.effects import Role
+from replication.types import Offset
 from streamlog.broker.partition import PartitionLog
 from streamlog.cluster.view import ClusterView
 from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
 
 GROUPS_AT_ONCE: Final = 100
 """After so many the loop does other work first."""
+
+Holds = Mapping[tuple[int, int], int]
+"""The lowest offset to keep, by topic id and partition."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -34,16 +40,26 @@ class Retention:
         self._view, self._host, self._clock = view, host, clock
         self.removed_offsets = 0
         """How far this node has moved log starts, as a leader, since it began."""
+        self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
+        """Returns the holds of all queues, or None if they are not known."""
 
     async def round(self) -> None:
         """Look at each replica once, one after the other."""
+        # The queues are asked once in a round, and only if there is something to delete.
+        answers: list[Holds | None] = []
+
+        async def holds() -> Holds | None:
+            if not answers:
+                answers.append(await self.gather_holds())
+            return answers[0]
+
         for count, group in enumerate(list(self._host.groups.values())):
             if count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
             if group.creation.freed_by_snapshots:
                 continue
             try:
-                await self._look_at(group)
+                await self._look_at(group, holds)
             except ReplicationError as error:
                 # Not the leader any more, removed, or damaged: that is told elsewhere.
                 _LOG.debug(
@@ -51,7 +67,9 @@ class Retention:
                     extra={"group": group.creation.group_id, "reason": str(error)},
                 )
 
-    async def _look_at(self, group: ReplicatedGroup) -> None:
+    async def _look_at(
+        self, group: ReplicatedGroup, holds: Callable[[], Awaitable[Holds | None]]
+    ) -> None:
         topic = self._view.topic_by_id(group.creation.topic_id)
         if topic is None:
             return  # Deleted just now.
@@ -67,7 +85,12 @@ class Retention:
         before = group.start
         if start <= before or group.role is not Role.LEADER or not group.established:
             return
-        await group.move_log_start(start)
+        if (kept := await holds()) is None:
+            return
+        held = kept.get((topic.topic_id, group.creation.partition), start)
+        await group.move_log_start(Offset(min(start, held)))
+        if group.start == before:
+            return
         self.removed_offsets += group.start - before
         _LOG.info(
             "log_start_moved",
@@ -78,3 +101,7 @@ class Retention:
                 "to": group.start,
             },
         )
+
+
+async def _no_holds() -> Holds:
+    return {}

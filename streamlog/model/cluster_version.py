@@ -11,6 +11,7 @@ as soon as all nodes know it. Until then every node can go back to the release b
 | 3 | the next | users, API keys, roles, ACLs and quotas |
 | 4 | the next | batches in Kafka's format, groups of Kafka's clients, reading from followers |
 | 5 | the next | queues |
+| 6 | the next | queues that hold retention back |
 
 A new cluster begins with the newest version that its first node knows.
 """
@@ -22,7 +23,8 @@ LISTENERS: Final = 2
 ACCESS: Final = 3
 KAFKA: Final = 4
 QUEUES: Final = 5
-NEWEST: Final = 5
+RETENTION_HOLDS: Final = 6
+NEWEST: Final = 6
 """That this software knows. What is new asks `MetadataState.cluster_version`."""
 
 

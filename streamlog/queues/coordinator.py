@@ -26,12 +26,21 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import QUEUES
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.queue import PRIORITIES
+from streamlog.queues.allowance import NodeLimits
 from streamlog.queues.core.definition import bound_topics, checked, named_topics
-from streamlog.queues.core.state import QueueMachine, QueueState, State, change_of, key_of
+from streamlog.queues.core.state import (
+    QueueMachine,
+    QueueState,
+    State,
+    add_definition,
+    change_of,
+    key_of,
+)
 from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.queue import Queue
 from streamlog.queues.topics import ends_of, require_topics
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -118,9 +127,10 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         settings: LiveSettings,
         logs: Logs,
         random: Random,
+        limits: NodeLimits,
     ) -> None:
         super().__init__(group, QueueMachine(), codec, clock, settings)
-        self._logs, self._random, self._time = logs, random, clock
+        self._logs, self._random, self._time, self._limits = logs, random, clock, limits
 
     def begin(self) -> Leading:
         def make(stored: QueueState) -> Queue:
@@ -129,7 +139,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             head, first_id = deepcopy(stored.head), recovery_epoch_of(self.term) * IDS_PER_RECOVERY
             head.next_message_id = max(head.next_message_id, first_id)
             stored = replace(stored, head=head)
-            return Queue(stored, self.execute, self._logs, self._clock, self._random)
+            return Queue(stored, self.execute, self._logs, self._clock, self._random, self._limits)
 
         return Leading(lambda: self.state, make, self._logs)
 
@@ -143,8 +153,8 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
     def task_failed(self, error: BaseException) -> None:
         log_failure(error)
 
-    async def create(self, request: pb.CreateQueueRequest) -> pb.CreateQueueResponse:
-        """See the proto file."""
+    async def create(self, request: pb.CreateQueueRequest, owner: Owner) -> pb.CreateQueueResponse:
+        """Create a queue. The owner has the permissions that its definition needs."""
         definition = checked(request.definition)
         needed = bound_topics if request.validate_only else named_topics
         await require_topics(self._logs.view, needed(definition))
@@ -159,7 +169,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             },
         )
         change = change_of(head, {at: (end,) * PRIORITIES for at, end in ends.items()}, {}, {})
-        change.definition.CopyFrom(definition)
+        add_definition(change, definition, owner)
         if request.validate_only:
             decision = await self.read(lambda state: QueueMachine().decide(state, change))
             return pb.CreateQueueResponse(created=bool(decision.response))
@@ -197,7 +207,13 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
         )
         super().__init__(topic, cluster, host)
         self._make = partial(
-            QueueCoordinator, codec=codec, clock=clock, settings=settings, logs=logs, random=random
+            QueueCoordinator,
+            codec=codec,
+            clock=clock,
+            settings=settings,
+            logs=logs,
+            random=random,
+            limits=NodeLimits(),
         )
 
     def running(self) -> list[Queue]:

@@ -2,6 +2,8 @@
 
 A batch is committed to the queue's log, with a producer epoch of its own, before it is sent. Whoever finds
 it there sends it again, and the topic knows a repetition by that epoch.
+
+Each try needs the owner's permission to read the queue's topics and to write the dead-letter topic.
 """
 
 from __future__ import annotations
@@ -13,12 +15,16 @@ from typing import Final
 
 from replication.ports import Clock
 from streamlog.coordinators.internal_topic import partition_of
+from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.dead_letter import QUEUE_HEADER, TIMESTAMP_HEADER, dead_letter_headers
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import HEADERS_MAX
-from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.allowance import lacking_on_topics
+from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import DEAD, SENDING
+from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
+from streamlog.queues.owners import lacking
 from streamlog.queues.redrive import as_delivered
 from streamlog.v1.record_pb2 import Record
 
@@ -57,8 +63,10 @@ class DeadLetters:
             try:
                 if self._queue.open.by_phase[SENDING]:
                     await self._send()
-                elif self.waiting:
+                elif self.waiting and self._queue.config.dead_letter_topic:
                     await self._begin_batch()
+                elif self.waiting:
+                    self._queue.revive(Now(self._clock.monotonic_ms(), self._clock.wall_ms()))
                 else:
                     self.problem = ""
                     self._due.clear()
@@ -73,7 +81,9 @@ class DeadLetters:
     async def _begin_batch(self) -> None:
         queue, name = self._queue, self._queue.config.dead_letter_topic
         if (topic := self._logs.view.topic(name)) is None:
-            raise StreamlogError(Reason.UNKNOWN_TOPIC, f"dead.letter.topic {name!r} does not exist")
+            why = f"dead.letter.topic {name!r} does not exist; create it, or change the setting"
+            raise StreamlogError(Reason.UNKNOWN_TOPIC, why)
+        self._check_permissions(name)
         to = topic.topic_id, partition_of(queue.head.name, len(topic.partitions))
         outbox = await self._logs.next_outbox(queue.head.outbox, to)
         queue.head.outbox.CopyFrom(outbox)
@@ -85,17 +95,34 @@ class DeadLetters:
 
     async def _send(self) -> None:
         queue, ids = self._queue, sorted(self._queue.open.by_phase[SENDING])
-        if self._logs.is_deleted(queue.head.outbox.topic_id):
+        topic = self._logs.view.topic_by_id(queue.head.outbox.topic_id)
+        # A batch for a former dead-letter topic must not wait for a permission that may never return.
+        is_former = topic is not None and topic.name != queue.config.dead_letter_topic
+        if self._logs.is_deleted(queue.head.outbox.topic_id) or (
+            topic and is_former and self._lacking(topic.name)
+        ):
             for id_ in ids:
                 queue.open.put(id_, queue.open.delivery(id_)._replace(phase=DEAD))
             return
+        if topic is None:
+            raise unavailable("this node does not know the dead-letter topic yet")
         records = await self._logs.records([queue.open.messages[id_] for id_ in ids])
+        self._check_permissions(topic.name)
         letters = [self._letter(i, r) for i, r in zip(ids, records, strict=True) if r is not None]
         if letters:
             await self._logs.append(queue.head.outbox, letters)
         for id_ in list(queue.open.by_phase[SENDING]):  # A forced recovery may have closed some.
             queue.open.close(id_)
         queue.counted.update(dead_letters=len(letters), deleted=len(ids) - len(letters))
+
+    def _lacking(self, topic: str) -> str:
+        view, owner = self._logs.view, self._queue.owner
+        return lacking(view, owner, Operation.WRITE, ResourceType.TOPIC, topic)
+
+    def _check_permissions(self, topic: str) -> None:
+        why = lacking_on_topics(self._logs.view, self._queue, Operation.READ)
+        if why := why or self._lacking(topic):
+            raise StreamlogError(Reason.PERMISSION_DENIED, why)
 
     def _letter(self, id_: int, record: Record) -> Record:
         """Without the record's id, expiry and age, which would act again."""

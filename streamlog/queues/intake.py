@@ -22,6 +22,7 @@ from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import Message, PartitionId, key_of
 from streamlog.queues.logs import Batch, Logs
+from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
@@ -55,6 +56,10 @@ class Intake:
         self.ends: dict[PartitionId, int] = {}
         """As they were last heard of."""
         self.problems: dict[PartitionId, str] = {}
+        self._record_bytes: dict[PartitionId, float] = {}
+        """The average size of a stored record."""
+        self._read_until_ms: dict[PartitionId, dict[int, int]] = {}
+        """For each level, the timestamp of the record at which it stopped reading."""
 
     def follow_topics(self) -> None:
         """After a change of the definition or of the cluster's metadata."""
@@ -65,7 +70,7 @@ class Intake:
                 each.filter for each in queue.definition.bindings if each.topic == topic.name
             ]
             self._filters[topic.topic_id] = filters if all(f.ByteSize() for f in filters) else []
-            for number in range(len(topic.partitions)):
+            for number in () if queue.held else range(len(topic.partitions)):
                 if (topic.topic_id, number) not in queue.cursors:
                     queue.move((topic.topic_id, number), (0,) * PRIORITIES)
         for topic_id in dict.fromkeys(at[0] for at in queue.cursors if at[0] not in self._filters):
@@ -76,9 +81,8 @@ class Intake:
         top = queue.config.priority_levels - 1
         levels = [*(range(n, n + 1) for n in range(top)), range(top, PRIORITIES)]
         before, self._readers = self._readers, {}
-        for key in (
-            (at, each) for at in queue.cursors if at[0] in self._filters for each in levels
-        ):
+        read = () if queue.held else [at for at in queue.cursors if at[0] in self._filters]
+        for key in ((at, each) for at in read for each in levels):
             self._readers[key] = before.pop(key, None) or self._tasks.start(
                 self._read(*key), "read"
             )
@@ -117,7 +121,7 @@ class Intake:
             self._readers[key] = self._readers.pop(key)  # The others come first next time.
             await self._load(*key)
             if key in self._readers:
-                self._take_turn(*key, is_wanted=True)
+                self._take_turn(*key, partial(self._queue.open.has_room, key[1][0], is_wanted=True))
                 self._on_read()
         return key is not None
 
@@ -129,30 +133,61 @@ class Intake:
         )
 
     def unread(self) -> int:
-        """Offsets."""
-        cursors = self._queue.cursors
-        return sum(max(0, self.ends.get(at, 0) - min(each)) for at, each in cursors.items())
+        """Return how many offsets of the topics the queue has not dealt with yet."""
+        return sum(self._queue.unread(at, self.ends.get(at, 0)) for at in self._queue.cursors)
+
+    def next_unread(self, partition: PartitionId) -> list[tuple[int, int]]:
+        """Return the offset and, roughly, the timestamp at which each level has records left."""
+        cursor, end = self._queue.cursors[partition], self.ends.get(partition, 0)
+        stopped = self._read_until_ms.get(partition, {}).items()
+        return [(cursor[level], at_ms) for level, at_ms in stopped if cursor[level] < end]
+
+    def bytes_from(self, partition: PartitionId, offset: int) -> int:
+        """Estimate how many bytes the partition stores from this offset on."""
+        return int((self.ends.get(partition, 0) - offset) * self._record_bytes.get(partition, 0))
+
+    def follow_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
+        """Take note of where a log starts and ends now."""
+        is_current = len(bounds.recoveries) == len(self._logs.recoveries.get(partition, ()))
+        if partition in self._queue.cursors and is_current:
+            self._record_bytes[partition] = bounds.size_bytes / max(1, bounds.end - bounds.start)
+            self._follow_log(partition, bounds.start, bounds.end)
 
     async def follow_ends(self) -> None:
-        """Until it is cancelled. Only readers that wait at the ends hear of new records."""
-        queue = self._queue
+        """Ask for the bounds of the logs while the queue is behind, until this is cancelled.
+
+        Only the readers that wait at the end of a log learn of new records by themselves.
+        """
         while True:
             await asyncio.sleep(ENDS_S)
-            has_room = all(map(queue.open.has_room, range(queue.config.priority_levels)))
-            for partition in list(queue.cursors) if self.unread() or not has_room else ():
-                with suppress(StreamlogError):
-                    end = await self._logs.end(partition)
-                    if partition in queue.cursors:
-                        self.ends[partition] = end
+            if self._is_behind():
+                for partition in list(self._queue.cursors):
+                    with suppress(StreamlogError):
+                        self.follow_bounds(partition, await self._logs.bounds(partition))
+                self._on_read()
+
+    def _is_behind(self) -> bool:
+        queue, topics = self._queue, map(self._logs.view.topic_by_id, self._filters)
+        has_room = all(map(queue.open.has_room, range(queue.config.priority_levels)))
+        is_sized = any(each.config.retention_bytes > 0 for each in topics if each)
+        return bool(
+            queue.held or self.unread() or not has_room or (is_sized and queue.open.messages)
+        )
 
     def _forget(self, topic_id: int) -> None:
-        queue = self._queue
-        queue.drop(id_ for id_, each in queue.open.messages.items() if each.topic_id == topic_id)
+        """Drop the messages of a topic that was unbound or deleted."""
+        queue, messages = self._queue, self._queue.open.messages
+        dropped = queue.drop(id_ for id_, each in messages.items() if each.topic_id == topic_id)
         for partition in [each for each in queue.cursors if each[0] == topic_id]:
+            dropped += queue.unread(partition, self.ends.get(partition, 0))
             queue.move(partition, ())
             queue.head.recovery_epochs.pop(key_of(partition), None)
-            self.ends.pop(partition, None)
-            self.problems.pop(partition, None)
+            for known in (self.ends, self.problems, self._record_bytes, self._read_until_ms):
+                known.pop(partition, None)
+        if self._logs.is_deleted(topic_id):
+            self._count_deleted(dropped)
+        else:
+            queue.counted["purged"] += dropped
 
     async def _read(self, partition: PartitionId, level: range) -> None:
         pause_s, room = RETRY_S[0], self._room[level[0]]
@@ -162,13 +197,15 @@ class Intake:
                 is_at_end = self._position(partition, level) >= self.ends.get(partition, 0)
                 if is_at_end or pause_s > RETRY_S[0]:
                     await self._load(partition, level)
+                    if self._pass_control_entries(partition, level):
+                        continue
                 async with self._turns[level[0]]:
                     while not self._queue.open.has_room(level[0]):
                         room.clear()
                         await room.wait()
                     if self._position(partition, level) < self.ends.get(partition, 0):
                         await self._load(partition, level)
-                    self._take_turn(partition, level)
+                    self._take_turn(partition, level, partial(self._queue.open.has_room, level[0]))
                     self._on_read()
                     await asyncio.sleep(0)
                 pause_s = RETRY_S[0]
@@ -183,12 +220,26 @@ class Intake:
         if self._logs.cached(partition, offset):
             return
         start, end = await self._logs.load(partition, offset)
-        if partition not in self._queue.cursors:  # Unbound meanwhile.
-            return
+        if partition in self._queue.cursors:  # It may have been unbound meanwhile.
+            self._follow_log(partition, start, end)
+
+    def _follow_log(self, partition: PartitionId, start: int, end: int) -> None:
         self.ends[partition] = end
-        if (lowest := min(self._queue.cursors[partition])) < start:
-            self._count_deleted(start - lowest if lowest else 0)
-            self._advance(partition, range(PRIORITIES), start)
+        # What was deleted before the queue first looked at the log was never its message.
+        has_looked = any(self._queue.cursors[partition])
+        deleted = self._queue.skip_to(partition, start)
+        self._count_deleted(deleted if has_looked else 0)
+
+    def _pass_control_entries(self, partition: PartitionId, level: range) -> bool:
+        """Move a level up to its next record, which needs no turn; return whether it has moved.
+
+        Every log begins with a control entry, so the cursor then shows that the queue has looked.
+        """
+        before = self._position(partition, level)
+        self._take_turn(partition, level, has_room=lambda: False)
+        if has_moved := self._position(partition, level) > before:
+            self._on_read()
+        return has_moved
 
     def _count_deleted(self, deleted: int) -> None:
         if deleted:
@@ -197,17 +248,29 @@ class Intake:
                 "queue_records_deleted", extra={"queue": self._queue.head.name, "count": deleted}
             )
 
-    def _take_turn(self, partition: PartitionId, level: range, *, is_wanted: bool = False) -> None:
-        offset, now = self._position(partition, level), self._now()
-        stop = offset + TURN_RECORDS
-        has_room = partial(self._queue.open.has_room, level[0], is_wanted=is_wanted)
+    def _take_turn(
+        self, partition: PartitionId, level: range, has_room: Callable[[], bool]
+    ) -> None:
+        offset, now, seen = self._position(partition, level), self._now(), 0
+        stop, cursor = offset + TURN_RECORDS, self._queue.cursors[partition]
+        last = None
         while batch := self._logs.cached(partition, offset):
             end = batch.header.end_offset
             offsets = range(offset, min(stop, end))
-            offset = self._admit(partition, level, batch, offsets, now, has_room)
+            if batch.records:
+                offset, taken = self._admit(partition, level, batch, offsets, now, has_room)
+                seen, last = seen + taken, batch
+            else:  # A control entry counts as a record of the lowest priority.
+                offset = offsets.stop
+                seen += len(offsets) if 0 in level and offsets.start >= cursor[0] else 0
             if offset < end:
                 break
-        self._advance(partition, level, offset)
+        if last is not None:
+            record = last.records[min(offset - last.header.base_offset, len(last.records) - 1)]
+            self._read_until_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(record)
+        moved = tuple(max(at, offset * (n in level)) for n, at in enumerate(cursor))
+        if moved != cursor:
+            self._count_deleted(self._queue.advance(partition, moved, seen))
 
     def _admit(
         self,
@@ -217,28 +280,26 @@ class Intake:
         offsets: range,
         now: Now,
         has_room: Callable[[], bool],
-    ) -> int:
-        """Returns how far it came."""
+    ) -> tuple[int, int]:
+        """Open records of a batch; return the next offset, and how many were opened or filtered."""
         queue, filters, base = self._queue, self._filters[partition[0]], batch.header.base_offset
-        cursor = queue.cursors[partition]
+        cursor, seen = queue.cursors[partition], 0
         records = batch.records[offsets.start - base : offsets.stop - base]
         for offset, record in enumerate(records, start=offsets.start):
+            if not has_room():
+                return offset, seen
             priority = priority_of(record)
             if priority not in level or offset < cursor[priority]:
                 continue
+            seen += 1
             if filters and not any(passes(each, record) for each in filters):
-                continue
-            if not has_room():
-                return offset
-            queue.admit(message_of(partition, offset, batch, record, priority), now)
-        return offsets.stop
+                queue.counted["filtered"] += 1
+            else:
+                queue.admit(message_of(partition, offset, batch, record, priority), now)
+        return offsets.stop, seen
 
     def _position(self, partition: PartitionId, level: range) -> int:
         return min(self._queue.cursors[partition][level.start : level.stop])
-
-    def _advance(self, partition: PartitionId, priorities: range, offset: int) -> None:
-        cursor = enumerate(self._queue.cursors[partition])
-        self._queue.move(partition, tuple(max(at, offset * (n in priorities)) for n, at in cursor))
 
 
 def message_of(

@@ -28,8 +28,8 @@ from streamlog.queues.core.state import PartitionId
 from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
 
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
-CALLS_MAX: Final = 100_000
-"""Open at one other node."""
+CALLS_MAX: Final = 200_000
+"""The calls that may be open at one other node. The readers of queues alone cannot reach this."""
 PING_S: Final = 0.5
 SILENCE_S: Final = 3.0
 

@@ -106,7 +106,11 @@ class Logs:
 
     async def end(self, partition: PartitionId) -> int:
         """At or above all that was acknowledged before the call."""
-        return (await self._read(partition, None)).end
+        return (await self.bounds(partition)).end
+
+    async def bounds(self, partition: PartitionId) -> ReadResponse:
+        """Return the start, the end and the size of the log, as a majority confirms them."""
+        return await self._read(partition, None)
 
     def evict(self, partition: PartitionId) -> None:
         """All its batches from the cache."""
@@ -252,7 +256,10 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
         next((first for term, first in log.terms if recovery_epoch_of(term) > epoch), log.start.end)
         for epoch in range(recovery_epoch_of(log.end.term))
     ]
-    return ReadResponse(start=partition.start, end=end, frames=frames, recoveries=recoveries)
+    size_bytes = 0 if frames else log.size_bytes
+    return ReadResponse(
+        start=partition.start, end=end, frames=frames, recoveries=recoveries, size_bytes=size_bytes
+    )
 
 
 async def _until_readable(partition: Partition, offset: Offset) -> None:

@@ -19,21 +19,32 @@ from replication.ports import Clock, Random
 from replication.transport.tasks import TaskOwner
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
-from streamlog.queues.core.definition import altered, bound_topics, check_range, named_topics
+from streamlog.model.shares import Shares
+from streamlog.queues.allowance import Allowance, NodeLimits
+from streamlog.queues.core.definition import (
+    altered,
+    bound_topics,
+    changes_owner,
+    check_range,
+    named_topics,
+)
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
 from streamlog.queues.core.open_messages import Only
-from streamlog.queues.core.state import DELAYED, LEASED, READY, PartitionId, QueueState
+from streamlog.queues.core.state import READY, PartitionId, QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
 from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.redrive import Redrive, as_delivered
-from streamlog.queues.topics import ends_of, require_topics
+from streamlog.queues.status import Status
+from streamlog.queues.topics import bounds_of, ends_of, require_topics
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
 RECEIVERS_MAX: Final = 10_000
+"""The calls that may wait at one queue. Their users divide this limit."""
 ROUND_MESSAGES: Final = 2_000
 """After so many leases a round serves no further receiver."""
 CURSORS_MS: Final = 1_000
@@ -41,7 +52,6 @@ CURSORS_MS: Final = 1_000
 CATCH_UP_S: Final = 2.0
 UNREADABLE_MS: Final = 1_000
 """Delay of messages whose records can not be read at the moment."""
-PROBLEMS_MAX: Final = 5
 _RECEIPT: Final = struct.Struct(">QQQ")
 """Queue id, message id, lease."""
 
@@ -58,7 +68,7 @@ class _Receiver:
 
 
 class Queue:
-    """Calls raise StreamlogError."""
+    """A queue that runs at its coordinator. Its methods answer calls, and raise StreamlogError."""
 
     def __init__(
         self,
@@ -67,6 +77,7 @@ class Queue:
         logs: Logs,
         clock: Clock,
         random: Random,
+        node_limits: NodeLimits,
     ) -> None:
         self._execute, self._logs, self._clock = execute, logs, clock
         self._queue = Dispatcher(stored, self._now(), random.random)
@@ -75,7 +86,10 @@ class Queue:
         self._intake = Intake(self._queue, logs, self._tasks, self._now, self._on_read)
         self._dead_letters = DeadLetters(self._queue, logs, clock, self._commit)
         self._redrive = Redrive(self._queue, logs, self._now)
+        self._allowance = Allowance(self._queue, logs.view, node_limits)
+        self._status = Status(self._queue, self._intake, self._dead_letters, logs.view)
         self._receivers: dict[_Receiver, None] = {}
+        self._receiver_shares = Shares(RECEIVERS_MAX)
         self._committed, self._committed_at_ms = stored.head.revision, -inf
         self._awaited: dict[int, asyncio.Event] = {}
         """By revision."""
@@ -83,6 +97,11 @@ class Queue:
         self._is_deleted = self._has_ended = False
         self._told_trip_ms = -inf
         self.name = stored.head.name
+
+    @property
+    def definition(self) -> pb.QueueDefinition:
+        """The bindings, settings and labels that are in force."""
+        return self._queue.definition
 
     @property
     def topics(self) -> list[str]:
@@ -108,26 +127,36 @@ class Queue:
             del self._logs.on_recovery[self._intake.follow_recovery]
             del self._logs.on_recovery[self._redrive.follow_recovery]
             self._has_ended = True
+            self._allowance.release()
             for event in (*self._awaited.values(), *(each.served for each in self._receivers)):
                 event.set()
             await self._tasks.stop()
 
     def follow_topics(self) -> None:
-        """The cluster's metadata has changed."""
+        """Follow a change of the definition, or of the cluster's topics or permissions."""
+        if self._has_ended:
+            return
+        self._allowance.review()
         self._intake.follow_topics()
         self._redrive.follow_topics()
         self._due.set()
 
     # Calls of workers.
 
-    async def receive(self, request: pb.ReceiveRequest) -> pb.ReceiveResponse:
+    async def receive(self, request: pb.ReceiveRequest, user: str) -> pb.ReceiveResponse:
         """Receivers are served in the order they came."""
         check_range("max_messages", request.max_messages, 0, limits.RECEIVE_MESSAGES_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         check_range("lease_ms", request.lease_ms, 0, limits.DURATION_MS_MAX)
-        if len(self._receivers) >= RECEIVERS_MAX:
-            why = f"{RECEIVERS_MAX} receivers wait at queue {self.name}, the most that may"
-            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
+        if not (shares := self._receiver_shares).fits(user):
+            why = f"{shares.used} receivers wait at queue {self.name}, and its limit is {shares.limit}"
+            raise StreamlogError(
+                Reason.OVERLOADED, why + shares.explain(user), retry_after_ms=1_000
+            )
+        with shares.holding(user):
+            return await self._receive(request)
+
+    async def _receive(self, request: pb.ReceiveRequest) -> pb.ReceiveResponse:
         came_ms, topics, only = self._clock.monotonic_ms(), self.topics, self._only(request)
         if not request.wait_ms and len(self._queue.open.by_phase[READY]) <= request.max_messages:
             await self._catch_up()
@@ -179,7 +208,7 @@ class Queue:
                 self._queue, topic.name, message, record
             )
             if original is not record and name not in self.topics:  # Unbound since its redrive.
-                self._queue.drop([id_])
+                self._queue.counted["purged"] += self._queue.drop([id_])
                 self._due.set()
                 continue
             if original is not record and receiver.only is not None:
@@ -252,8 +281,8 @@ class Queue:
 
     # Calls of operators.
 
-    async def alter(self, request: pb.AlterQueueRequest) -> pb.AlterQueueResponse:
-        """See the proto file."""
+    async def alter(self, request: pb.AlterQueueRequest, caller: Owner) -> pb.AlterQueueResponse:
+        """Change the definition. The caller has the permissions that the new one needs."""
         before = self._queue.definition
         after = altered(before, request)
         await require_topics(self._logs.view, named_topics(request.definition))
@@ -261,7 +290,8 @@ class Queue:
         ends = await ends_of(self._logs, added if request.from_end else ())
         if self._queue.definition is not before:
             raise unavailable(f"queue {self.name} was altered meanwhile")
-        self._queue.redefine(after)
+        is_taken_over = request.take_ownership or changes_owner(before, after)
+        self._queue.redefine(after, caller if is_taken_over else self._queue.owner)
         self.follow_topics()
         for partition, end in ends.items():
             self._queue.move(partition, (end,) * limits.PRIORITIES)
@@ -271,9 +301,9 @@ class Queue:
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
         """See the proto file."""
         queue, ends = self._queue, await ends_of(self._logs, self.topics)
-        for partition, cursor in list(queue.cursors.items()):
-            queue.move(partition, tuple(max(each, ends.get(partition, 0)) for each in cursor))
-        queue.drop(queue.open.messages)
+        for partition in list(queue.cursors):
+            queue.counted["purged"] += queue.skip_to(partition, ends.get(partition, 0))
+        queue.counted["purged"] += queue.drop(queue.open.messages)
         await self._commit()
         return pb.PurgeQueueResponse()
 
@@ -298,41 +328,17 @@ class Queue:
         return pb.DescribeQueueResponse(queue=self.description(), resolved=resolved)
 
     def description(self) -> pb.QueueDescription:
-        """As it is in memory."""
-        queue, now = self._queue, self._now()
-        oldest = next(iter(queue.open.messages.values()), None)
-        missing = [name for name in self.topics if self._logs.view.topic(name) is None]
-        problems = [
-            *filter(None, [self._dead_letters.problem]),
-            *(f"topic {name} does not exist" for name in missing),
-            *self._intake.problems.values(),
-        ]
-        status = pb.QueueStatus(
-            ready=len(queue.open.by_phase[READY]),
-            leased=len(queue.open.by_phase[LEASED]),
-            delayed=len(queue.open.by_phase[DELAYED]),
-            dead=self._dead_letters.waiting,
-            unread=self._intake.unread(),
-            oldest_age_ms=max(0, now.wall_ms - oldest.timestamp_ms) if oldest else 0,
-            waiting_receivers=len(self._receivers),
-            paused=queue.throttle.why_paused(now.monotonic_ms),
-            problems=problems[:PROBLEMS_MAX],
-            totals=queue.head.totals,
-        )
-        status.backlog = status.ready + status.leased + status.delayed + status.unread
-        return pb.QueueDescription(
-            name=self.name,
-            definition=queue.definition,
-            status=status,
-            created_at_ms=queue.head.created_at_ms,
-        )
+        """Describe the queue as it is in memory."""
+        return self._status.description(self._now(), len(self._receivers))
 
     async def _catch_up(self) -> None:
         """Read what the topics have now, as far as there is room and they answer soon."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
-                ends = await ends_of(self._logs, self.topics)
-                self._intake.ends.update(ends)
+                bounds = await bounds_of(self._logs, self.topics)
+                for partition, each in bounds.items():
+                    self._intake.follow_bounds(partition, each)
+                ends = {partition: each.end for partition, each in bounds.items()}
                 while not self._intake.has_reached(ends):
                     self._has_read.clear()
                     await self._has_read.wait()
@@ -351,9 +357,12 @@ class Queue:
         if self._defect is not None:
             raise self._defect
         queue, now = self._queue, self._now()
+        if queue.held:  # Another queue may have made room, which changes no metadata.
+            self.follow_topics()
         self._due.clear()
         queue.tick(now)
         self._serve_receivers(now)
+        self._allowance.count_open_messages()
         self._intake.look_for_room()
         self._dead_letters.look_for_work()
         if queue.throttle.tripped_until_ms > self._told_trip_ms:
@@ -378,7 +387,7 @@ class Queue:
             if room <= 0:
                 self._due.set()
                 return
-            if queue.open.has_offers(receiver.only) and queue.throttle.next_ms <= now.monotonic_ms:
+            if queue.open.has_offers(receiver.only) and queue.next_delivery_ms <= now.monotonic_ms:
                 lease_ms = self._lease_ms(asked)
                 receiver.leased_at_ms, count = now.monotonic_ms, asked.max_messages or 1
                 several = asked.several_per_key
@@ -398,7 +407,7 @@ class Queue:
         queue = self._queue
         receivers = self._receivers if queue.open.has_offers() else ()
         could_deliver = any(queue.open.has_offers(each.only) for each in receivers)
-        throttled_ms = queue.throttle.next_ms if could_deliver else inf
+        throttled_ms = queue.next_delivery_ms if could_deliver else inf
         due_ms = min(queue.open.next_timer_ms(), throttled_ms, self._cursors_ms())
         left_s = None if due_ms == inf else max(1, due_ms - self._clock.monotonic_ms()) / 1_000
         with suppress(TimeoutError):

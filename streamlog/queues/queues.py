@@ -10,6 +10,7 @@ from streamlog.broker.broker import Broker
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
 from streamlog.queues.coordinator import QueueCoordinators, log_failure
+from streamlog.queues.holds import Holds
 from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
@@ -39,6 +40,7 @@ class Queues:
             settings, cluster, host, codec, clock, logs, ports.random
         )
         self.service = QueueService(node_id, view, self._calls, self.coordinators)
+        broker.retention.gather_holds = Holds(view, self._calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)
         self._schedule_service = ScheduleService(view, self._calls, self.schedules)
 

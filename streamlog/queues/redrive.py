@@ -88,6 +88,7 @@ class Redrive:
                         refusal = self._full()
                         break
                     queue.admit(message, now)
+                    queue.counted["redriven"] += 1
                 offset_ranges.add(bounds, first, end)
                 response.resolved += 1
             response.taken += 1

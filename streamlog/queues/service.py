@@ -2,6 +2,8 @@
 
 Only the node that took a call knows its user, and only the coordinator knows the queue's topics. So the
 first says which topics the user may read, and the second acts only if the queue has no others.
+In the same way, a queue is created or changed only after the first node has checked all permissions
+that its definition then needs, including those for parts that the request leaves as they are.
 """
 
 from __future__ import annotations
@@ -13,15 +15,34 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from replication.ports import Call, Service
+from streamlog.access.permit import UserPermit
 from streamlog.broker.error_mapping import parse
 from streamlog.broker.partition import Partition
 from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import Operation, ResourceType
+from streamlog.model.access.rules import Right
+from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
-from streamlog.queues.core.definition import check_queue_name
+from streamlog.queues.core.definition import (
+    HOLD_RETENTION,
+    altered,
+    check_queue_name,
+    checked,
+    permissions_of,
+)
 from streamlog.queues.forwarding import Forwarding, guarded
+from streamlog.queues.holds import holds_in
 from streamlog.queues.leader_calls import LeaderCalls
+from streamlog.queues.owners import owner_of
 from streamlog.queues.queue import Queue
-from streamlog.queues.v1.leader_service_pb2 import Forwarded, ForwardedAnswer
+from streamlog.queues.v1.leader_service_pb2 import (
+    Forwarded,
+    ForwardedAnswer,
+    HoldsRequest,
+    Permission,
+)
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.v1 import queue_service_pb2 as pb
 
 SERVICE: Final = "streamlog.v1.QueueService"
@@ -31,19 +52,32 @@ REMEMBERED_MAX: Final = 10_000
 
 class _Method(NamedTuple):
     request: type[Message]
-    of_queue: Callable[[Queue, Any], Awaitable[Message]] | None
+    answer: Callable[[Queue, Any, Owner], Awaitable[Message]] | None
+    """It is None for CreateQueue, which has no queue yet."""
     reads_topics: bool = False
+    defines: bool = False
+    """Whether the method sets the definition, and so may make its caller the owner."""
 
 
 _METHODS: Final = {
-    "CreateQueue": _Method(pb.CreateQueueRequest, None),
-    "AlterQueue": _Method(pb.AlterQueueRequest, Queue.alter, reads_topics=True),
-    "DeleteQueue": _Method(pb.DeleteQueueRequest, Queue.delete),
-    "PurgeQueue": _Method(pb.PurgeQueueRequest, Queue.purge),
-    "ResolveDeadLetters": _Method(pb.ResolveDeadLettersRequest, Queue.resolve),
-    "DescribeQueue": _Method(pb.DescribeQueueRequest, Queue.describe),
-    "Receive": _Method(pb.ReceiveRequest, Queue.receive, reads_topics=True),
-    "Settle": _Method(pb.SettleRequest, Queue.settle, reads_topics=True),
+    "CreateQueue": _Method(pb.CreateQueueRequest, None, defines=True),
+    "AlterQueue": _Method(pb.AlterQueueRequest, Queue.alter, reads_topics=True, defines=True),
+    "DeleteQueue": _Method(pb.DeleteQueueRequest, lambda queue, asked, _: queue.delete(asked)),
+    "PurgeQueue": _Method(pb.PurgeQueueRequest, lambda queue, asked, _: queue.purge(asked)),
+    "ResolveDeadLetters": _Method(
+        pb.ResolveDeadLettersRequest, lambda queue, asked, _: queue.resolve(asked)
+    ),
+    "DescribeQueue": _Method(
+        pb.DescribeQueueRequest, lambda queue, asked, _: queue.describe(asked)
+    ),
+    "Receive": _Method(
+        pb.ReceiveRequest,
+        lambda queue, asked, caller: queue.receive(asked, caller.user),
+        reads_topics=True,
+    ),
+    "Settle": _Method(
+        pb.SettleRequest, lambda queue, asked, _: queue.settle(asked), reads_topics=True
+    ),
 }
 
 
@@ -59,6 +93,7 @@ class QueueService(Forwarding[QueueCoordinator]):
         for name, method in _METHODS.items():
             calls.register(name, Forwarded, partial(self._answer, method))
         calls.register("ListQueues", pb.ListQueuesRequest, self._answer_list)
+        calls.register("Holds", HoldsRequest, self._answer_holds)
 
     def service(self) -> Service:
         """For the listeners."""
@@ -75,9 +110,18 @@ class QueueService(Forwarding[QueueCoordinator]):
         to = await self._partition_of(queue)
         known = self._topics.get(queue, ()) if _METHODS[name].reads_topics else ()
         topics = list(filter(call.permit.allows, known))
+        owner = owner_of(call)
+        if owner is not None and not _METHODS[name].defines:
+            owner.ClearField("given_roles")  # A user can have hundreds.
+        permissions: Sequence[Permission] = ()
         while True:
-            forwarded = Forwarded(request=data, topics=topics)
+            forwarded = Forwarded(request=data, topics=topics, owner=owner, permissions=permissions)
             answer = await self._ask(to, name, forwarded, ForwardedAnswer)
+            if answer.permissions and isinstance(call.permit, UserPermit):
+                for needed in (permissions := answer.permissions):
+                    right = Right(ResourceType.TOPIC, Operation(needed.operation))
+                    call.permit.check(right, [needed.topic])
+                continue
             topics = list(answer.topics or topics)
             for each in topics:  # Also after the answer: a long poll may outlast a right.
                 call.permit.require(each)
@@ -104,17 +148,36 @@ class QueueService(Forwarding[QueueCoordinator]):
 
     async def _answer(self, method: _Method, at: Partition, asked: Forwarded) -> ForwardedAnswer:
         request: Any = parse(method.request, asked.request)
+        coordinator = self._coordinator(at)
         response: Message
-        if method.of_queue is None:
-            response = await self._coordinator(at).create(request)
+        if method.answer is None:
+            if unchecked := self._unchecked(checked(request.definition), asked):
+                return ForwardedAnswer(permissions=unchecked)
+            response = await coordinator.create(request, asked.owner)
         else:
-            queue = await self._coordinator(at).queue(request.queue)
+            queue = await coordinator.queue(request.queue)
             if method.reads_topics and queue.topics != list(asked.topics):
                 return ForwardedAnswer(topics=queue.topics)
-            response = await method.of_queue(queue, request)
+            if method.defines and (
+                unchecked := self._unchecked(altered(queue.definition, request), asked)
+            ):
+                return ForwardedAnswer(permissions=unchecked)
+            response = await method.answer(queue, request, asked.owner)
         if isinstance(response, pb.DescribeQueueResponse):
             response.queue.status.coordinator = self._node_id
         return ForwardedAnswer(response=response.SerializeToString(deterministic=True))
+
+    def _unchecked(self, definition: pb.QueueDefinition, asked: Forwarded) -> list[Permission]:
+        """Return the permissions that the definition needs, unless the caller is known to have them."""
+        version = self._view.state.cluster_version if self._view.state else 0
+        if HOLD_RETENTION in definition.settings and version < RETENTION_HOLDS:
+            why = version_needed(f"queues with {HOLD_RETENTION}", RETENTION_HOLDS, version)
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+        needed = permissions_of(definition)
+        return needed if asked.owner.user and needed != list(asked.permissions) else []
+
+    async def _answer_holds(self, at: Partition, _: HoldsRequest) -> Message:
+        return await self._coordinator(at).read(partial(holds_in, view=self._view))
 
     async def _answer_list(self, at: Partition, asked: pb.ListQueuesRequest) -> Message:
         coordinator, response = self._coordinator(at), pb.ListQueuesResponse()

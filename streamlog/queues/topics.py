@@ -12,6 +12,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core.state import PartitionId
 from streamlog.queues.logs import Logs
+from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 
 NEW_TOPIC_S: Final = 0.5
 """For the news of a topic that was just made at another node."""
@@ -29,10 +30,15 @@ async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
 
 
 async def ends_of(logs: Logs, names: Iterable[str]) -> dict[PartitionId, int]:
-    """Of those that exist. Raises StreamlogError."""
+    """Return the end of each partition of the topics that exist. Raises StreamlogError."""
+    return {at: each.end for at, each in (await bounds_of(logs, names)).items()}
+
+
+async def bounds_of(logs: Logs, names: Iterable[str]) -> dict[PartitionId, ReadResponse]:
+    """Return the bounds of each partition of the topics that exist. Raises StreamlogError."""
     topics = filter(None, map(logs.view.topic, names))
     partitions = [(each.topic_id, n) for each in topics for n in range(len(each.partitions))]
-    ends: list[int] = []
+    bounds: list[ReadResponse] = []
     for first in range(0, len(partitions), WIDTH_MAX):
-        ends += await asyncio.gather(*map(logs.end, partitions[first : first + WIDTH_MAX]))
-    return dict(zip(partitions, ends, strict=True))
+        bounds += await asyncio.gather(*map(logs.bounds, partitions[first : first + WIDTH_MAX]))
+    return dict(zip(partitions, bounds, strict=True))

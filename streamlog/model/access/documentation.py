@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from streamlog.model.access.rules import KAFKA_RULES, RULES, Right, Usage
+from streamlog.model.access.rules import DELEGATIONS, KAFKA_RULES, RULES, Right, Usage
 
 _HEAD = """# Who may call what
 
@@ -21,6 +21,14 @@ stale. [security.md](security.md) says how rights are granted. Nodes may call ev
 An API of Kafka that does the work of a native method, as CreateTopics that of CreateTopic, is also under
 that method's rule.
 """
+_DELEGATIONS = """## Work on a user's behalf
+
+This work continues after the call that asked for it has ended. The owner's permissions are checked
+each time that it is done. While the owner lacks one, the work is held and nothing is dropped.
+Whoever creates or alters a queue needs all the permissions that the queue uses afterwards.
+
+| work | whose permissions | needs |
+|---|---|---|"""
 
 
 def render() -> str:
@@ -35,7 +43,10 @@ def render() -> str:
             quota = "" if rule.usage is Usage.CALL else f"`{rule.usage.value}`"
             lines.append(f"| {method} | {rule.callers.value} | {needs} | {each} | {quota} |")
         lines.append("")
-    return "\n".join(lines)
+    lines.append(_DELEGATIONS)
+    for work, each_one in DELEGATIONS.items():
+        lines.append(f"| {work} | {each_one.owner} | {', '.join(map(_text, each_one.needs))} |")
+    return "\n".join([*lines, ""])
 
 
 def _text(right: Right) -> str:

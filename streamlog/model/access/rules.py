@@ -181,6 +181,32 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
 }
 """By service and method."""
 
+
+@dataclass(frozen=True, slots=True)
+class Delegation:
+    """Work that the cluster does later on a user's behalf. It is held while the owner lacks a right."""
+
+    owner: str
+    needs: tuple[Right, ...]
+    """The `field` of each right says in words which resource it is about."""
+
+
+_QUEUE_OWNER = "the queue's owner"
+_BOUND_TOPICS = "each bound topic"
+
+DELEGATIONS: Final[Mapping[str, Delegation]] = {
+    "A queue reads and delivers messages": Delegation(
+        _QUEUE_OWNER, (_topic(_READ, _BOUND_TOPICS),)
+    ),
+    "A queue stores dead letters": Delegation(
+        _QUEUE_OWNER, (_topic(_READ, _BOUND_TOPICS), _topic(Operation.WRITE, "dead.letter.topic"))
+    ),
+    "A queue holds retention back": Delegation(
+        _QUEUE_OWNER, (_topic(Operation.ALTER_CONFIGS, _BOUND_TOPICS),)
+    ),
+}
+"""By what is done. To create or alter a queue, the caller needs all of these that the queue uses."""
+
 _ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
 _NATIVE = Rule()
 """The handler calls methods of the table above as the user."""

@@ -85,6 +85,11 @@ class QueueConfig:
         IntegerSetting(30 * SECOND_MS, 100, DURATION_MS_MAX),
         "For so long, or until the queue is altered.",
     )
+    hold_retention: bool = setting(
+        BooleanSetting(False),
+        "Keeps retention from deleting messages that the queue is not done with. The topics then"
+        " grow for as long as no worker runs. It needs ALTER_CONFIGS on the topics.",
+    )
     paused: bool = setting(BooleanSetting(False), "Nothing is delivered.")
 
     @classmethod

@@ -7,16 +7,21 @@ from copy import deepcopy
 from typing import Final
 
 from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.model.access.entries import Operation
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_filter import check_filter
 from streamlog.model.settings.queue import QUEUE_SETTINGS, QueueConfig
 from streamlog.model.settings.setting import refusal, unknown_key
+from streamlog.queues.v1.leader_service_pb2 import Permission
 from streamlog.v1.queue_service_pb2 import AlterQueueRequest, QueueDefinition
 
 BINDINGS_MAX: Final = 64
 DEFINITION_BYTES_MAX: Final = 64 << 10
 DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
+HOLD_RETENTION: Final = "hold.retention"
+_OF_THE_OWNER: Final = (DEAD_LETTER_TOPIC, "dead.letter.expired", HOLD_RETENTION)
+"""The settings that decide what a queue does with its owner's permissions."""
 _NAME: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
 
 
@@ -43,6 +48,28 @@ def named_topics(definition: QueueDefinition) -> list[str]:
     """The dead-letter topic, too."""
     dead_letters = definition.settings.get(DEAD_LETTER_TOPIC)
     return bound_topics(definition) + ([dead_letters] if dead_letters else [])
+
+
+def permissions_of(definition: QueueDefinition) -> list[Permission]:
+    """Return what a user needs in order to create or change a queue with this checked definition."""
+    topics = bound_topics(definition)
+    needed = [Permission(operation=Operation.READ, topic=name) for name in topics]
+    if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC):
+        needed.append(Permission(operation=Operation.WRITE, topic=dead_letters))
+    if HOLD_RETENTION in definition.settings:
+        needed += (Permission(operation=Operation.ALTER_CONFIGS, topic=name) for name in topics)
+    return needed
+
+
+def changes_owner(before: QueueDefinition, after: QueueDefinition) -> bool:
+    """Return whether this change makes its author the owner.
+
+    It does if it changes what the queue reads, writes or keeps. Otherwise, an administrator who
+    only pauses a queue would lend it all of an administrator's permissions.
+    """
+    return before.bindings != after.bindings or any(
+        before.settings.get(key) != after.settings.get(key) for key in _OF_THE_OWNER
+    )
 
 
 def checked(definition: QueueDefinition) -> QueueDefinition:

@@ -9,6 +9,7 @@
 | LEASED | DEAD | reject, or its last delivery fails |
 | DELAYED | READY | the delay ends |
 | DEAD | SENDING, closed | it is stored as a dead letter |
+| DEAD | READY | the queue has no dead-letter topic any more |
 
 Invariant: leases and delays run on the monotonic clock. A new dispatcher grants each its whole length
 again, but no more than CLOCK_MARGIN_MS beyond what is left of it by the wall clock.
@@ -19,6 +20,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 from copy import deepcopy
+from math import inf
 from typing import Final, NamedTuple
 
 from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
@@ -34,10 +36,13 @@ from streamlog.queues.core.state import (
     PartitionId,
     QueueState,
     Resolved,
+    add_definition,
     add_resolved,
     change_of,
+    key_of,
 )
 from streamlog.queues.core.throttle import Throttle
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -61,6 +66,9 @@ class Dispatcher:
 
     def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
         self.head, self.definition = deepcopy(stored.head), stored.definition
+        self.owner = stored.owner
+        self.held = ""
+        """Why the queue may neither read nor deliver, or "" if it may."""
         self.config = QueueConfig.from_overrides(self.definition.settings)
         self.cursors, self.resolved = dict(stored.cursors), dict(stored.resolved)
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
@@ -81,28 +89,39 @@ class Dispatcher:
     def next_change(self) -> QueueChange:
         """All that was decided since the last one."""
         self.head.revision += 1
-        for name, count in self.counted.items():
-            setattr(self.head.totals, name, getattr(self.head.totals, name) + count)
+        self.head.totals.CopyFrom(self.totals())
         opened, deliveries, closed = self.open.take_changes()
         change = change_of(self.head, self._moved, opened, deliveries)
         change.closed.extend(closed)
         add_resolved(change, self._newly_resolved)
         self._newly_resolved.clear()
         if self._is_redefined:
-            change.definition.CopyFrom(self.definition)
+            add_definition(change, self.definition, self.owner)
         self._moved, self.counted, self._is_redefined = {}, Counter(), False
         # A protobuf message keeps the memory of all that it ever held.
         self.head = deepcopy(self.head)
         return change
+
+    def totals(self) -> pb.QueueTotals:
+        """Return the totals, including what was counted since the last change."""
+        totals = deepcopy(self.head.totals)
+        for name, count in self.counted.items():
+            setattr(totals, name, getattr(totals, name) + count)
+        return totals
+
+    @property
+    def next_delivery_ms(self) -> float:
+        """The monotonic time from which a message may be delivered."""
+        return inf if self.held else self.throttle.next_ms
 
     @property
     def has_read(self) -> bool:
         """A cursor has moved since the last change."""
         return bool(self._moved)
 
-    def redefine(self, definition: pb.QueueDefinition) -> None:
+    def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
         """Leases and delays that run keep their ends."""
-        self.definition, self._is_redefined = definition, True
+        self.definition, self.owner, self._is_redefined = definition, owner, True
         self.config = QueueConfig.from_overrides(definition.settings)
         self.open.arrange(self.config)
         self.throttle = Throttle(self.config)
@@ -112,6 +131,40 @@ class Dispatcher:
         self.cursors[partition] = self._moved[partition] = offsets
         if not offsets:
             del self.cursors[partition]
+        if len(set(offsets)) <= 1 and self.head.passed_over:
+            self.head.passed_over.pop(key_of(partition), None)
+
+    def advance(self, partition: PartitionId, offsets: tuple[int, ...], seen: int) -> int:
+        """Move a cursor forward, and return how many offsets it has left behind unseen.
+
+        The caller has dealt with `seen` offsets. The others that the highest priority passes over
+        wait for a lower one. They are left behind once they no longer fit between the two cursors.
+        """
+        before, key = self.cursors[partition], key_of(partition)
+        passed_over = self._passed_over(partition) + max(offsets) - max(before) - seen
+        between = max(offsets) - min(offsets)
+        is_exact = min(before) == max(before) or key in self.head.passed_over
+        self.move(partition, offsets)
+        if is_exact and between:
+            self.head.passed_over[key] = max(0, min(passed_over, between))
+        return max(0, passed_over - between) if is_exact or not seen else 0
+
+    def skip_to(self, partition: PartitionId, offset: int) -> int:
+        """Read nothing below the offset, and return how many unread offsets that leaves out."""
+        cursor = self.cursors[partition]
+        if min(cursor) >= offset:
+            return 0
+        return self.advance(partition, tuple(max(each, offset) for each in cursor), 0)
+
+    def unread(self, partition: PartitionId, end: int) -> int:
+        """Return how many offsets below the end of the log have not been dealt with."""
+        return max(0, end - max(self.cursors[partition])) + self._passed_over(partition)
+
+    def _passed_over(self, partition: PartitionId) -> int:
+        cursor = self.cursors[partition]
+        if between := max(cursor) - min(cursor):
+            return self.head.passed_over.get(key_of(partition), between)
+        return 0
 
     def rewind(self, partition: PartitionId, end: int) -> int:
         """What the log had from `end` on is lost; returns how many open messages were."""
@@ -141,6 +194,13 @@ class Dispatcher:
         for id_ in dropped:
             held.close(id_)
         return len(dropped)
+
+    def revive(self, now: Now) -> None:
+        """Make the dead messages ready again, because there is no topic to store them in."""
+        for id_ in list(self.open.by_phase[DEAD]):
+            self._put(id_, READY)
+            self._watch_expiry(id_, now)
+        self.open.arrange(self.config)  # They go back before the later messages of their keys.
 
     def tick(self, now: Now) -> None:
         """End the leases, delays and lives whose time is up."""
@@ -237,10 +297,10 @@ class Dispatcher:
         if (left_ms := expires_at_ms - now.wall_ms) > 0:
             self.open.set_timer(id_, now.monotonic_ms + min(left_ms, DURATION_MS_MAX))
             return
-        self.counted["expired"] += 1
         if self.config.dead_letter_expired:
             self._put(id_, DEAD, "expired")
         else:
+            self.counted["expired"] += 1
             self.open.close(id_)
 
     def _wait(self, id_: int, phase: int, duration_ms: int, now: Now) -> None:

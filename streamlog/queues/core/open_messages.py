@@ -53,13 +53,16 @@ class OpenMessages:
         self._changed: dict[int, Delivery] = {}
         self._closed: list[int] = []
         self._origins: dict[int, PartitionId] = {}
+        self.limit = config.max_open
+        """How many messages may be open: max.open, or fewer when the node is short of memory."""
         self.arrange(config)
 
     def arrange(self, config: QueueConfig) -> None:
         """By other settings."""
         self._by_key = config.order == "key"
         self._levels = [_Level() for _ in range(config.priority_levels)]
-        self._share = max(1, config.max_open // config.priority_levels)
+        self._max_open = config.max_open
+        self.limit_to(config.max_open)
         self._offered: dict[int, _Level] = {}
         self._offers: dict[PartitionId, int] = {}
         """How many, of the partitions that have any."""
@@ -69,6 +72,11 @@ class OpenMessages:
         self.by_phase: list[dict[int, None]] = [{} for _ in range(5)]
         for id_ in self.messages:
             self._moved(id_, None, self.delivery(id_).phase)
+
+    def limit_to(self, count: int) -> None:
+        """Open no more than this many messages, or than max.open if that is lower."""
+        self.limit = min(count, self._max_open)
+        self._share = max(1, self.limit // len(self._levels))
 
     def delivery(self, id_: int) -> Delivery:
         """Of an open message."""
@@ -83,6 +91,10 @@ class OpenMessages:
     def is_full(self, message: Message) -> bool:
         """Its level has its share of max.open."""
         return self._level_of(message).open >= self._share
+
+    def is_blocked(self) -> bool:
+        """Return whether a priority level is full although it has nothing to deliver."""
+        return any(each.open >= self._share and not each.offered for each in self._levels)
 
     def has_offers(self, only: Only = None) -> bool:
         """Something can be delivered."""

@@ -7,19 +7,21 @@ Invariant: a state and the protobuf messages in it are never changed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
 from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
+from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead, QueuesSnapshot
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 QUEUES_MAX: Final = 256
-"""Of one coordinator."""
+"""The queues of one coordinator. Their owners divide this limit (`streamlog.model.shares`)."""
 
 READY: Final = 0
 LEASED: Final = 1
@@ -50,6 +52,11 @@ class Message(NamedTuple):
     timestamp_ms: int
     expires_at_ms: int
     """0: never."""
+
+
+def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Message]:
+    """Return the message with the lowest offset in each partition."""
+    return {each[:2]: each for each in sorted(messages, reverse=True)}
 
 
 class Delivery(NamedTuple):
@@ -88,13 +95,15 @@ class QueueState:
     messages: dict[int, Message]
     deliveries: dict[int, Delivery]
     resolved: Mapping[PartitionId, Resolved] = field(default_factory=dict)
+    owner: Owner = field(default_factory=Owner)
+    """Its user is empty if the queue has no owner."""
 
     @cached_property
     def snapshot(self) -> bytes:
         """Kept, so that a snapshot costs nothing for idle queues."""
         deliveries = dict(sorted(self.deliveries.items()))
         change = change_of(self.head, self.cursors, self.messages, deliveries)
-        change.definition.CopyFrom(self.definition)
+        add_definition(change, self.definition, self.owner)
         add_resolved(change, self.resolved)
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
 
@@ -114,14 +123,14 @@ class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
         if head.revision > 1:
             before = known and (known.head.queue_id, known.head.revision + 1)
             follows = before == (head.queue_id, head.revision)
-        elif known is None and len(state) >= QUEUES_MAX:
-            why = f"the coordinator of {head.name} has {QUEUES_MAX} queues, the most that it takes"
-            raise StreamlogError(Reason.TOO_MANY_QUEUES, why, {"queue": head.name})
-        elif known is not None and known.definition != command.definition:
+        elif known is None:
+            _check_room(state, head.name, command.owner.user)
+            follows = True
+        elif known.definition != command.definition:
             why = f"queue {head.name} exists with other bindings, settings or labels"
             raise StreamlogError(Reason.QUEUE_EXISTS, why, {"queue": head.name})
         else:
-            follows = known is None
+            follows = False
         return Decision((command,) if follows else (), follows)
 
     def replay(self, state: State, record: QueueChange, offset: Offset) -> State:
@@ -162,10 +171,25 @@ def change_of(
     )
 
 
+def add_definition(change: QueueChange, definition: QueueDefinition, owner: Owner) -> None:
+    """Store a definition and its owner in the change."""
+    change.definition.CopyFrom(definition)
+    if owner.user:
+        change.owner.CopyFrom(owner)
+
+
 def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, Resolved]) -> None:
     """As it is stored."""
     for (topic_id, number), each in sorted(resolved.items()):
         change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
+
+
+def _check_room(state: State, name: str, user: str) -> None:
+    held = sum(each.owner.user == user for each in state.values())
+    if not shares.room(QUEUES_MAX, len(state), held):
+        why = f"the coordinator of {name} has {len(state)} queues, and its limit is {QUEUES_MAX}"
+        why += shares.explain(user, held)
+        raise StreamlogError(Reason.TOO_MANY_QUEUES, why, {"queue": name})
 
 
 def _changed(before: QueueState | None, change: QueueChange) -> QueueState:
@@ -181,13 +205,15 @@ def _changed(before: QueueState | None, change: QueueChange) -> QueueState:
     for id_ in change.closed:
         messages.pop(id_, None)
         deliveries.pop(id_, None)
-    definition = change.definition if change.HasField("definition") else before.definition
+    defined = change if change.HasField("definition") else before
     resolved = dict(before.resolved)
     for told in change.resolved:
         resolved[told.topic_id, told.partition] = Resolved(tuple(told.bounds), told.recovery_epoch)
         if not told.bounds:
             del resolved[told.topic_id, told.partition]
-    return QueueState(change.head, definition, cursors, messages, deliveries, resolved)
+    return QueueState(
+        change.head, defined.definition, cursors, messages, deliveries, resolved, defined.owner
+    )
 
 
 def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:

@@ -33,22 +33,54 @@ class CallResponse(_message.Message):
     def __init__(self, id: _Optional[int] = ..., response: _Optional[bytes] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class Forwarded(_message.Message):
-    __slots__ = ("request", "topics", "owner")
+    __slots__ = ("request", "topics", "owner", "permissions")
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     request: bytes
     topics: _containers.RepeatedScalarFieldContainer[str]
     owner: _owner_pb2.Owner
-    def __init__(self, request: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ...) -> None: ...
+    permissions: _containers.RepeatedCompositeFieldContainer[Permission]
+    def __init__(self, request: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ..., permissions: _Optional[_Iterable[_Union[Permission, _Mapping]]] = ...) -> None: ...
+
+class Permission(_message.Message):
+    __slots__ = ("operation", "topic")
+    OPERATION_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    operation: int
+    topic: str
+    def __init__(self, operation: _Optional[int] = ..., topic: _Optional[str] = ...) -> None: ...
 
 class ForwardedAnswer(_message.Message):
-    __slots__ = ("response", "topics")
+    __slots__ = ("response", "topics", "permissions")
     RESPONSE_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
+    PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     response: bytes
     topics: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, response: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
+    permissions: _containers.RepeatedCompositeFieldContainer[Permission]
+    def __init__(self, response: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Iterable[_Union[Permission, _Mapping]]] = ...) -> None: ...
+
+class HoldsRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class HoldsResponse(_message.Message):
+    __slots__ = ("holds",)
+    HOLDS_FIELD_NUMBER: _ClassVar[int]
+    holds: _containers.RepeatedCompositeFieldContainer[Hold]
+    def __init__(self, holds: _Optional[_Iterable[_Union[Hold, _Mapping]]] = ...) -> None: ...
+
+class Hold(_message.Message):
+    __slots__ = ("topic_id", "partition", "offset")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    offset: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("offset", "recovery_epoch")
@@ -59,16 +91,18 @@ class ReadRequest(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("start", "end", "frames", "recoveries")
+    __slots__ = ("start", "end", "frames", "recoveries", "size_bytes")
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     FRAMES_FIELD_NUMBER: _ClassVar[int]
     RECOVERIES_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     start: int
     end: int
     frames: bytes
     recoveries: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ...) -> None: ...
+    size_bytes: int
+    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
     __slots__ = ("producer_id", "epoch", "records")

@@ -1,3 +1,4 @@
+from streamlog.queues.v1 import owner_pb2 as _owner_pb2
 from streamlog.v1 import queue_service_pb2 as _queue_service_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -83,8 +84,15 @@ class Outbox(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class QueueHead(_message.Message):
-    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs")
+    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over")
     class RecoveryEpochsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class PassedOverEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -99,6 +107,7 @@ class QueueHead(_message.Message):
     TOTALS_FIELD_NUMBER: _ClassVar[int]
     OUTBOX_FIELD_NUMBER: _ClassVar[int]
     RECOVERY_EPOCHS_FIELD_NUMBER: _ClassVar[int]
+    PASSED_OVER_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue_id: int
     revision: int
@@ -107,10 +116,11 @@ class QueueHead(_message.Message):
     totals: _queue_service_pb2.QueueTotals
     outbox: Outbox
     recovery_epochs: _containers.ScalarMap[str, int]
-    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    passed_over: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
-    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved")
+    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner")
     HEAD_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CURSORS_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +129,7 @@ class QueueChange(_message.Message):
     CLOSED_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
     RESOLVED_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     head: QueueHead
     definition: _queue_service_pb2.QueueDefinition
     cursors: _containers.RepeatedCompositeFieldContainer[Cursor]
@@ -127,7 +138,8 @@ class QueueChange(_message.Message):
     closed: _containers.RepeatedScalarFieldContainer[int]
     deleted: bool
     resolved: _containers.RepeatedCompositeFieldContainer[Resolved]
-    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ...) -> None: ...
+    owner: _owner_pb2.Owner
+    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ...) -> None: ...
 
 class QueuesSnapshot(_message.Message):
     __slots__ = ("queues",)

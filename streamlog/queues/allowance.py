@@ -1,0 +1,89 @@
+"""Decides how much a queue may do, by its owner's permissions and its owner's share of the node.
+
+A queue works on its owner's behalf (docs/adr/0043-background-work-has-an-owner.md). It is *held*
+while the owner may not read one of its topics, or while the node has no room for its readers. A
+held queue reads and delivers nothing. It keeps its messages, and workers can still settle theirs.
+
+Invariant: the node's limits count exactly what the running queues have taken.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import Operation, ResourceType
+from streamlog.model.shares import Shares
+from streamlog.queues.core.definition import bound_topics
+from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.owners import lacking
+
+OPEN_MESSAGES_MAX: Final = 2_000_000
+"""The open messages of all queues on a node. Each takes a few hundred bytes."""
+OPEN_MESSAGES_ALWAYS: Final = 100
+"""A queue may have this many open messages even when its owner's share is used up."""
+READERS_MAX: Final = 100_000
+"""The readers of all queues on a node. A queue has one for each partition and priority level."""
+
+_LOG = logging.getLogger(__name__)
+
+
+class NodeLimits:
+    """The memory that all queues on a node share, counted by their owners."""
+
+    def __init__(self) -> None:
+        self.open_messages = Shares(OPEN_MESSAGES_MAX)
+        self.readers = Shares(READERS_MAX)
+
+
+class Allowance:
+    """Sets `held` and the limit on open messages of one dispatcher."""
+
+    def __init__(self, dispatcher: Dispatcher, view: ClusterView, limits: NodeLimits) -> None:
+        self._queue, self._view, self._limits = dispatcher, view, limits
+        self._user = dispatcher.owner.user
+        self._open_messages = self._readers = 0
+
+    def review(self) -> None:
+        """Decide whether the queue is held, after its definition or the metadata has changed."""
+        queue, readers = self._queue, self._limits.readers
+        self.release()
+        self._user = queue.owner.user
+        topics = list(filter(None, map(self._view.topic, bound_topics(queue.definition))))
+        wanted = queue.config.priority_levels * sum(len(each.partitions) for each in topics)
+        held = lacking_on_topics(self._view, queue, Operation.READ)
+        if not held and not readers.fits(self._user, wanted):
+            held = (
+                f"it needs {wanted:,} readers, one for each partition and priority level, and its"
+                f" node has room for {readers.room(self._user):,}{readers.explain(self._user)}"
+            )
+        if not held:
+            readers.take(self._user, wanted)
+            self._readers = wanted
+        elif not queue.held:
+            _LOG.warning("queue_held", extra={"queue": queue.head.name, "reason": held})
+        queue.held = held
+        self.count_open_messages()
+
+    def count_open_messages(self) -> None:
+        """Charge the owner for the open messages, and limit them to what the owner may still take."""
+        shares, count = self._limits.open_messages, len(self._queue.open.messages)
+        shares.take(self._user, count - self._open_messages)
+        self._open_messages = count
+        self._queue.open.limit_to(max(OPEN_MESSAGES_ALWAYS, count + shares.room(self._user)))
+
+    def release(self) -> None:
+        """Give back all that the queue has taken."""
+        self._limits.open_messages.give(self._user, self._open_messages)
+        self._limits.readers.give(self._user, self._readers)
+        self._open_messages = self._readers = 0
+
+
+def lacking_on_topics(view: ClusterView, queue: Dispatcher, operation: Operation) -> str:
+    """Return why the owner may not do this with one of the bound topics, or "" if it may."""
+    reasons = (
+        lacking(view, queue.owner, operation, ResourceType.TOPIC, name)
+        for name in bound_topics(queue.definition)
+    )
+    return next(filter(None, reasons), "")

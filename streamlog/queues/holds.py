@@ -1,0 +1,70 @@
+"""Keeps retention from deleting what a queue with `hold.retention` is not done with.
+
+Before a partition's leader deletes by retention, it asks every queue coordinator for its holds.
+The coordinators answer from their committed state, so a hold survives any failover. Holds only
+move forward, so the last answer of a coordinator that is unavailable is still safe to use.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import Operation, ResourceType
+from streamlog.model.cluster_version import RETENTION_HOLDS
+from streamlog.model.errors import StreamlogError
+from streamlog.model.internal_topics import QUEUES
+from streamlog.queues.core.definition import HOLD_RETENTION, bound_topics
+from streamlog.queues.core.state import PartitionId, State, oldest_by_partition
+from streamlog.queues.leader_calls import LeaderCalls
+from streamlog.queues.owners import lacking
+from streamlog.queues.v1.leader_service_pb2 import Hold, HoldsRequest, HoldsResponse
+
+_LOG = logging.getLogger(__name__)
+
+
+def holds_in(state: State, view: ClusterView) -> HoldsResponse:
+    """Return the lowest offset of each partition that these queues still need."""
+    lowest: dict[PartitionId, int] = {}
+    for queue in (each for each in state.values() if HOLD_RETENTION in each.definition.settings):
+        oldest = oldest_by_partition(queue.messages.values())
+        for topic in filter(None, map(view.topic, bound_topics(queue.definition))):
+            if lacking(view, queue.owner, Operation.ALTER_CONFIGS, ResourceType.TOPIC, topic.name):
+                continue
+            for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
+                offset = min(queue.cursors.get(at, (0,)))
+                if at in oldest:
+                    offset = min(offset, oldest[at].offset)
+                lowest[at] = min(offset, lowest.get(at, offset))
+    return HoldsResponse(
+        holds=[Hold(topic_id=at[0], partition=at[1], offset=n) for at, n in lowest.items()]
+    )
+
+
+class Holds:
+    """Gathers the holds of all queues of the cluster, for the retention of one node."""
+
+    def __init__(self, view: ClusterView, calls: LeaderCalls) -> None:
+        self._view, self._calls = view, calls
+        self._answers: dict[int, HoldsResponse] = {}
+        """The last answer of each coordinator, by its partition."""
+
+    async def gather(self) -> dict[PartitionId, int] | None:
+        """Return the lowest offset to keep in each partition, or None if that is not known."""
+        state, topic = self._view.state, self._view.topic(QUEUES)
+        if state is None or topic is None or state.cluster_version < RETENTION_HOLDS:
+            return {}
+        lowest: dict[PartitionId, int] = {}
+        for number in range(len(topic.partitions)):
+            try:
+                self._answers[number] = await self._calls.call(
+                    (topic.topic_id, number), "Holds", HoldsRequest(), HoldsResponse
+                )
+            except StreamlogError as error:
+                if number not in self._answers:
+                    _LOG.warning("retention_waits_for_queues", extra={"reason": error.message})
+                    return None
+            for hold in self._answers[number].holds:
+                at = hold.topic_id, hold.partition
+                lowest[at] = min(hold.offset, lowest.get(at, hold.offset))
+        return lowest

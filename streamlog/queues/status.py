@@ -1,0 +1,120 @@
+"""Describes a running queue: where its messages are, and why it cannot deliver them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import Operation
+from streamlog.queues.allowance import lacking_on_topics
+from streamlog.queues.core.definition import bound_topics
+from streamlog.queues.core.dispatcher import Dispatcher, Now
+from streamlog.queues.core.state import (
+    DELAYED,
+    LEASED,
+    READY,
+    Message,
+    PartitionId,
+    oldest_by_partition,
+)
+from streamlog.queues.dead_letters import DeadLetters
+from streamlog.queues.intake import Intake
+from streamlog.v1 import queue_service_pb2 as pb
+
+PROBLEMS_MAX: Final = 5
+PERCENT_MAX: Final = 1_000_000
+"""Producers choose the timestamps, so a message can be of any age."""
+
+
+class Status:
+    """Reads the parts of one queue, and changes none of them."""
+
+    def __init__(
+        self, dispatcher: Dispatcher, intake: Intake, dead_letters: DeadLetters, view: ClusterView
+    ) -> None:
+        self._queue, self._intake = dispatcher, intake
+        self._dead_letters, self._view = dead_letters, view
+        self._oldest: dict[PartitionId, Message] = {}
+        self._oldest_as_of = (0, 0)
+        """The next message id and the number of open messages when `_oldest` was computed."""
+
+    def description(self, now: Now, waiting_receivers: int) -> pb.QueueDescription:
+        """Describe the queue as it is in memory."""
+        queue = self._queue
+        first = next(iter(queue.open.messages.values()), None)
+        status = pb.QueueStatus(
+            ready=len(queue.open.by_phase[READY]),
+            leased=len(queue.open.by_phase[LEASED]),
+            delayed=len(queue.open.by_phase[DELAYED]),
+            dead=self._dead_letters.waiting,
+            unread=self._intake.unread(),
+            oldest_age_ms=max(0, now.wall_ms - first.timestamp_ms) if first else 0,
+            waiting_receivers=waiting_receivers,
+            paused=queue.throttle.why_paused(now.monotonic_ms),
+            totals=queue.totals(),
+            retention_used_percent=min(self._retention_used_percent(now), PERCENT_MAX),
+            holds_retention=queue.config.hold_retention and not self._why_no_hold(),
+        )
+        status.backlog = status.ready + status.leased + status.delayed + status.unread
+        status.problems.extend(list(filter(None, self._problems(status)))[:PROBLEMS_MAX])
+        return pb.QueueDescription(
+            name=queue.head.name,
+            definition=queue.definition,
+            status=status,
+            created_at_ms=queue.head.created_at_ms,
+            owner=queue.owner.user,
+        )
+
+    def _problems(self, status: pb.QueueStatus) -> Iterator[str]:
+        queue = self._queue
+        if queue.held:
+            yield f"nothing is delivered, because {queue.held}"
+        yield self._dead_letters.problem
+        if queue.config.hold_retention and not status.holds_retention:
+            yield f"hold.retention has no effect, because {self._why_no_hold()}"
+        for name in bound_topics(queue.definition):
+            if self._view.topic(name) is None:
+                yield f"topic {name} does not exist"
+        if status.unread and queue.open.is_blocked():
+            yield self._why_full(status)
+        yield from self._intake.problems.values()
+
+    def _why_no_hold(self) -> str:
+        return lacking_on_topics(self._view, self._queue, Operation.ALTER_CONFIGS)
+
+    def _why_full(self, status: pb.QueueStatus) -> str:
+        queue, limit = self._queue, f"max.open ({self._queue.config.max_open:,})"
+        if queue.open.limit < queue.config.max_open:
+            limit = f"its share of the node's memory ({queue.open.limit:,} open messages)"
+        waiting = (
+            "behind an earlier message of their key" if queue.config.order == "key" else "ready"
+        )
+        return (
+            f"the queue has reached {limit}, so {status.unread:,} unread messages wait:"
+            f" {status.leased:,} are leased, {status.delayed:,} wait for a retry,"
+            f" {status.ready:,} are {waiting}, and {status.dead:,} are to become dead letters"
+        )
+
+    def _retention_used_percent(self, now: Now) -> int:
+        """Return the highest share over the partitions, taking their records to be of equal size."""
+        queue, intake, percent = self._queue, self._intake, 0
+        if self._oldest_as_of != (as_of := (queue.head.next_message_id, len(queue.open.messages))):
+            self._oldest, self._oldest_as_of = (
+                oldest_by_partition(queue.open.messages.values()),
+                as_of,
+            )
+        for at in queue.cursors:
+            waiting = intake.next_unread(at)
+            if message := self._oldest.get(at):
+                waiting.append((message.offset, message.timestamp_ms))
+            if not waiting or (topic := self._view.topic_by_id(at[0])) is None:
+                continue
+            offset, timestamp_ms = map(min, zip(*waiting, strict=True))
+            if topic.config.retention_ms > 0:
+                age_ms = now.wall_ms - timestamp_ms
+                percent = max(percent, 100 * age_ms // topic.config.retention_ms)
+            if topic.config.retention_bytes > 0:
+                size_bytes = intake.bytes_from(at, offset)
+                percent = max(percent, 100 * size_bytes // topic.config.retention_bytes)
+        return percent

@@ -228,6 +228,20 @@ groups:
         annotations:
           summary: 'Messages wait in the queue {{ $labels.queue }}, and none is acknowledged.'
           description: 'Start workers. `streamlog queue describe` says whether it is paused, and why.'
+      - alert: StreamlogQueueNearRetention
+        expr: 'max by (job, queue) (streamlog_queue_retention_used_ratio) > 0.5'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Retention will soon delete messages that the queue {{ $labels.queue }} has not delivered.'
+          description: 'Add workers. Until they have caught up, set `hold.retention=true` on the queue.'
+      - alert: StreamlogQueueProblem
+        expr: 'max by (job, queue) (streamlog_queue_problems) > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The queue {{ $labels.queue }} cannot deliver some messages, or cannot store its dead letters.'
+          description: '`streamlog queue describe` says why.'
       - alert: StreamlogQueueDeadLetters
         expr: 'max by (job, queue) (increase(streamlog_queue_dead_letters_total[1h])) > 0'
         for: 0m

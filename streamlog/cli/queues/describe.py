@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -16,13 +17,16 @@ from streamlog.cli.options import number_option
 from streamlog.cli.output import Cell, Output, OutputOption, say, show, table, time_text
 from streamlog.cli.queues.filters import filter_text
 from streamlog.cli.watching import INTERVAL_S_MAX, watch
+from streamlog.doctor.checks.queues import RETENTION_PERCENT_MAX
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, QueueDescription
 
-_COUNTS: Final = ("ready", "leased", "delayed", "unread", "oldest_age_ms")
+_COUNTS: Final = ("backlog", "ready", "leased", "delayed", "unread", "oldest_age_ms")
+DEAD_LETTERS_COUNTED_MAX: Final = 1_000
+COUNT_TIMEOUT_S: Final = 10
 _RATES: Final = {"acks/s": "acknowledged", "retries/s": "redeliveries", "dead/s": "dead_letters"}
 
 
@@ -46,22 +50,47 @@ async def list_queues(
 async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output.TABLE) -> None:
     """Show a queue: messages, totals, topics and settings.
 
-    Ready messages wait for a worker, leased ones are with one, delayed ones wait for their retry,
-    dead ones are on their way to the dead-letter topic. Unread counts the offsets that the queue
-    has not looked at yet: at most so many more wait. Totals count from when it was made.
+    The backlog is the sum of four counts. Ready messages wait for a worker, leased ones are with a
+    worker, delayed ones wait for their retry, and unread ones have not been read from the topics yet.
+    Dead letters are counted up to 1,000: 'waiting' have been neither redriven nor purged, and
+    'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
     told = await admin.describe_queue(queue)
-    content = {**asdict(told), **_row(told), **definition_of(told)}
+    waiting = await _dead_letters_waiting(admin, told)
+    content = {**asdict(told), **_row(told), **definition_of(told), "dead_letters_waiting": waiting}
     del content["name"]
     findings = [*([f"paused {told.paused}"] if told.paused else []), *told.problems]
+    if told.retention_used_percent > RETENTION_PERCENT_MAX and not told.holds_retention:
+        findings.append(
+            f"the oldest message has used up {told.retention_used_percent}% of its retention"
+        )
+    owner = f", owned by {printable(told.owner)}" if told.owner else ""
     created = time_text(told.created_at_ms)
     head = [
-        f"{queue}: {content['state']} on node {told.coordinator}, created {created}",
+        f"{queue}: {content['state']} on node {told.coordinator}, created {created}{owner}",
         *(f"! {printable(each)}" for each in findings),
     ]
-    counts = table([content], [*_COUNTS, "dead", "waiting_receivers"])
-    parts = ["\n".join(head), counts, table([content["totals"]]), definition_text(content)]
+    counts = table([content], [*_COUNTS, "waiting_receivers"])
+    at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX else ""
+    stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
+    dead = f"dead letters: {stored} waiting, {told.dead:,} not stored yet"
+    parts = ["\n".join(head), counts, dead, table([content["totals"]]), definition_text(content)]
     say("\n\n".join(parts), content, output)
+
+
+async def _dead_letters_waiting(admin: Admin, queue: QueueDescription) -> int | None:
+    """Count the dead letters that wait, or return None if their topic cannot be read soon."""
+    from streamlog.client import ClientError
+
+    if "dead.letter.topic" not in queue.settings:
+        return 0
+    try:
+        async with asyncio.timeout(COUNT_TIMEOUT_S):
+            return await admin.purge_dead_letters(
+                queue.name, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
+            )
+    except (ClientError, TimeoutError):
+        return None
 
 
 async def watch_queues(
@@ -93,7 +122,7 @@ async def watch_queues(
         now_s = time.monotonic()
         rows = [_row(q) | _rates(before.get(key), q, now_s - before_s) for key, q in seen.items()]
         before, before_s = seen, now_s
-        return sorted(rows, key=lambda row: -row["ready"] - row["unread"])
+        return sorted(rows, key=lambda row: -row["backlog"])
 
     await watch(look, draw_list(output, "queue"), interval, output, number=number)
 

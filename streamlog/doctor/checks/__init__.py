@@ -75,6 +75,8 @@ CHECKS: Final = (
           "Records that the group subscribes to are not handled."),
     Check(_WARNING, queues.queue_problem,
           "Some of its messages are not delivered, or cannot become dead letters."),
+    Check(_WARNING, queues.queue_near_retention,
+          "If it falls further behind, messages are deleted before they are delivered."),
     Check(_WARNING, queues.queue_paused,
           "Workers get nothing, and retention may delete messages that wait."),
     Check(_WARNING, queues.queue_without_workers,
@@ -93,6 +95,8 @@ CHECKS: Final = (
           "The other nodes do its share of the work, and new topics get no replicas on it."),
     Check(_NOTICE, nodes.version_not_raised,
           "What the new release brought stays switched off."),
+    Check(_NOTICE, queues.queue_without_owner,
+          "It keeps reading its topics and storing dead letters, whoever loses a permission."),
     Check(_NOTICE, security.cluster_open,
           "That is safe only where you trust everybody on the network."),
 )

@@ -7,20 +7,48 @@ from typing import Final
 
 from streamlog.doctor.facts import DEAD_LETTERS_MAX, Facts
 from streamlog.doctor.finding import Symptom, command
+from streamlog.model.access.entries import USER
 from streamlog.model.text import counted, duration_text
 
 UNATTENDED_MS: Final = 300_000
-"""So long a message has been ready, and no worker asks."""
+"""A queue has no workers if a message has been ready for this long and nobody asks for it."""
+RETENTION_PERCENT_MAX: Final = 50
+"""The doctor warns when a queue's oldest message has used up more of its retention than this."""
 
 
 def queue_problem(facts: Facts) -> Iterator[Symptom]:
-    """What its coordinator reports."""
+    """Find the queues whose coordinator reports a problem."""
     for queue in facts.queues:
         if queue.problems:
             yield Symptom(
                 f"queue {queue.name}: {queue.problems[0]}",
-                "Create or mend the topic, or give the queue another with streamlog queue alter.",
+                "Remove the cause, and the queue continues by itself. If its owner lacks a permission,"
+                " grant it, or run streamlog queue alter with --take-ownership as a user who has it.",
                 command("queue describe", queue.name),
+            )
+
+
+def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues whose oldest message has used up more than half of its topic's retention."""
+    for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
+        if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
+            yield Symptom(
+                f"queue {queue.name} has a backlog of {counted(queue.backlog, 'message')}, and the"
+                f" oldest has used up {queue.retention_used_percent}% of its topic's retention",
+                "Start more workers. Until they have caught up, let the queue hold retention back,"
+                " if the disks have room.",
+                command("queue alter", queue.name, set="hold.retention=true"),
+            )
+
+
+def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues that work without anybody's permissions in a cluster that has logins."""
+    for queue in facts.queues if facts.principal.startswith(USER) else ():
+        if not queue.owner:
+            yield Symptom(
+                f"queue {queue.name} has no owner",
+                "Take it over, logged in as the user of the application that it belongs to.",
+                command("queue alter --take-ownership", queue.name),
             )
 
 

@@ -311,6 +311,22 @@ _WARNINGS: Final = (
         "queues#policies",
     ),
     Alert(
+        "QueueNearRetention",
+        "max by (job, queue) (streamlog_queue_retention_used_ratio) > 0.5",
+        5,
+        "Retention will soon delete messages that the queue {queue} has not delivered.",
+        "Add workers. Until they have caught up, set `hold.retention=true` on the queue.",
+        "queues#retention",
+    ),
+    Alert(
+        "QueueProblem",
+        "max by (job, queue) (streamlog_queue_problems) > 0",
+        15,
+        "The queue {queue} cannot deliver some messages, or cannot store its dead letters.",
+        "`streamlog queue describe` says why.",
+        "queues#when-a-queue-does-not-deliver",
+    ),
+    Alert(
         "QueueDeadLetters",
         "max by (job, queue) (increase(streamlog_queue_dead_letters_total[1h])) > 0",
         0,

@@ -731,6 +731,28 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 QUEUE,
             ),
             MetricInfo(
+                "streamlog_queue_backlog_messages",
+                _G,
+                "All messages of a queue that are ready, leased, delayed or unread.",
+                "If it grows, add workers.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_retention_used_ratio",
+                _G,
+                "The share of its topic's retention, by age or by size, that a queue's oldest message"
+                " has used up. It is 0 for a queue that holds retention back.",
+                "From 1 on, retention may delete undelivered messages. Add workers, or set hold.retention.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_problems",
+                _G,
+                "The number of reasons why a queue cannot deliver messages or store dead letters.",
+                "If it is above 0, `streamlog queue describe` lists the reasons.",
+                QUEUE,
+            ),
+            MetricInfo(
                 "streamlog_queue_oldest_age_seconds",
                 _G,
                 "Age of the oldest open message, by its timestamp.",
@@ -768,7 +790,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_queue_expired_total",
                 _C,
-                "Messages that expired before they were done.",
+                "Messages that were skipped because they had expired. Those that became dead letters count there.",
                 "Rises: add workers.",
                 QUEUE,
             ),

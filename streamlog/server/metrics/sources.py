@@ -293,6 +293,12 @@ def _sample_queues(samples: Samples, member: Member) -> None:
         for name, value in (
             ("streamlog_queue_open_messages", queue.open_count),
             ("streamlog_queue_unread_records", status.unread),
+            ("streamlog_queue_backlog_messages", status.backlog),
+            (
+                "streamlog_queue_retention_used_ratio",
+                0 if status.holds_retention else status.retention_used_percent / 100,
+            ),
+            ("streamlog_queue_problems", len(status.problems)),
             ("streamlog_queue_oldest_age_seconds", status.oldest_age_ms / 1_000),
             ("streamlog_queue_paused", bool(status.paused)),
             ("streamlog_queue_acknowledged_total", status.totals.acknowledged),

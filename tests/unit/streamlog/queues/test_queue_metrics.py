@@ -37,6 +37,7 @@ def test_the_fullest_queues_have_series(world, monkeypatch):
     assert found == {
         "streamlog_queues": 2,
         "acknowledged_total q": 1,
+        "backlog_messages q": 12,
         "dead_letters_total q": 2,
         "messages q delayed": 3,
         "messages q leased": 4,

@@ -146,6 +146,11 @@ CASES = {
         [f"{READY} 1; {DONE} 7"],
         [f"{READY} 1; {DONE} 0+1", f"{READY} 0; {DONE} 7"],
     ),
+    "QueueNearRetention": (
+        ['queue_retention_used_ratio{queue="q"} 0.6'],
+        ['queue_retention_used_ratio{queue="q"} 0.4'],
+    ),
+    "QueueProblem": (['queue_problems{queue="q"} 1'], ['queue_problems{queue="q"} 0']),
     "QueueDeadLetters": (
         ['queue_dead_letters_total{queue="q"} 0x30 1'],
         ['queue_dead_letters_total{queue="q"} 5'],

@@ -12,7 +12,7 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
-  test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs test-console pictures wheels sanitize crash-states storm fuzz bench cluster clean
+  test-all test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs test-console pictures wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -80,9 +80,9 @@ check: lint  ## Lint and the fast tests; a few minutes.
 	  tests/compatibility/test_surface.py
 
 test: lint  ## Lint, and the tests that show that it works; some twenty minutes on two cores.
-	$(BIN)/pytest -n $(JOBS) --dist worksteal -m "not long and not exhaustive" -rR --reruns $(RERUNS)
+	$(BIN)/pytest -n $(JOBS) --dist worksteal -m "not long and not exhaustive" -rR --reruns $(RERUNS) --durations=30
 
-LONG = $(BIN)/pytest -n $(JOBS) --dist worksteal -m "long and not exhaustive" -rR --reruns $(RERUNS)
+LONG = $(BIN)/pytest -n $(JOBS) --dist worksteal -m "long and not exhaustive" -rR --reruns $(RERUNS) --durations=30
 SIMULATED := $(patsubst %,tests/integration/test_%.py,simulation planted_bugs crash_states)
 
 test-long: test-faults test-simulated  ## The next two.
@@ -92,6 +92,11 @@ test-faults: install  ## Faults on real clusters, and other tests that take long
 
 test-simulated: install  ## 80 simulated seeds, planted bugs, crash states.
 	$(LONG) $(SIMULATED)
+
+# Optimizing takes the compilers minutes, and no rate is recorded here.
+test-all: export CARGO_PROFILE_RELEASE_OPT_LEVEL = 0
+test-all: export CMAKE_BUILD_TYPE = None
+test-all: test test-long test-console test-lowest test-clients test-queues test-sqs test-kafka  ## CI's tests, and the suites that need other programs or packages.
 
 test-exhaustive: install  ## What CI has no time for: 220 more seeds, the other planted bugs, raftos.
 	$(BIN)/pytest -n $(JOBS) --dist worksteal -m exhaustive -rR --reruns $(RERUNS)

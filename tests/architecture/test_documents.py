@@ -33,7 +33,10 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = sorted(
     [
-        *(ROOT / name for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md")),
+        *(
+            ROOT / name
+            for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
+        ),
         *DOCS.rglob("*.md"),
         *(
             ROOT / folder / "README.md"
@@ -97,10 +100,11 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 def test_every_page_is_in_the_index() -> None:
-    """README leads to each page of docs and to each README of a folder."""
+    """The README or the manual's index leads to each page, and to each README of a folder."""
     linked = {
-        (ROOT / path).resolve()
-        for path in re.findall(r"\]\(([^)#:]+)", (ROOT / "README.md").read_text())
+        (index.parent / path).resolve()
+        for index in (ROOT / "README.md", DOCS / "README.md")
+        for path in re.findall(r"\]\(([^)#:]+)", index.read_text())
     }
     missing = [
         name_of(page)
@@ -345,12 +349,10 @@ def test_targets_exist() -> None:
 
 
 def test_measured_figures_are_those_of_the_benchmarks() -> None:
-    """README repeats some; the table has them all."""
-    paragraph = (ROOT / "README.md").read_text().partition("Measured beside Kafka 4.1 ")[2]
-    figures = re.findall(r"\d\.\d+", paragraph.partition("\n\n")[0])
-    assert figures
+    """The README repeats some of streamlog's own figures, and the benchmarks have them all."""
+    rows = columns(ROOT / "README.md", "work", "streamlog", "other system")
     table = (ROOT / "benchmarks" / "README.md").read_text()
-    assert [figure for figure in figures if not re.search(rf"\b{figure}\b", table)] == []
+    assert [row for row in rows if not re.search(rf"\| {row[1].split()[0]}\b", table)] == []
 
 
 def kafkas() -> set[str]:

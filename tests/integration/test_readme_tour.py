@@ -20,10 +20,10 @@ from tests.fakes.node_processes import free_addresses
 
 ROOT = Path(__file__).parents[2]
 EXPECTED = {
-    "README.md": "b'bike-1 is out'\nb'bike-1 is back'\n",
-    "docs/tour.md": "…b'bike-1' b'serviced'\n",
+    "README.md": ["b'bike-1 is out'\nb'bike-1 is back'\n", "", "b'bike-1 is out'\n"],
+    "docs/tour.md": ["…b'bike-1' b'serviced'\n"],
 }
-"""What the Python program of each page prints."""
+"""What the Python programs of each page print."""
 TIMEOUT_S = 180
 WITHOUT_THE_CLUSTER = "streamlog log verify"
 """The text says to press Ctrl-C before it."""
@@ -60,8 +60,8 @@ class Tour:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        port = int(free_addresses(6)[0].rpartition(":")[2])
-        self.ports = {str(9092 + n): str(port + n) for n in range(3)}
+        port = int(free_addresses(9)[0].rpartition(":")[2])
+        self.ports = {str(9092 + n): str(port + n) for n in (0, 1, 2, 6)}
         self.environment = {
             **os.environ,
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -121,7 +121,7 @@ class Tour:
 @pytest.mark.parametrize("page", EXPECTED)
 def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None:
     """Does and prints what the page says. Only programs need the line that `--secure` prints."""
-    export = ""
+    export, printed = "", iter(EXPECTED[page])
     tour = Tour(tmp_path)
     shown = list(steps((ROOT / page).read_text()))
     assert {"dev", "console", "python"} == {kind for kind, _, _ in shown}
@@ -131,10 +131,12 @@ def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None
                 code, output = 0, tour.start(f"{command} {option}")
                 export = "".join(re.findall(r"export .*\n", output))
             elif kind == "python":
+                expected = next(printed)
+                if option and "confluent_kafka" in command:
+                    continue  # It would need the settings for TLS and SASL.
                 program = tmp_path / "program.py"
                 program.write_text(tour.here(command))
                 code, output = tour.run(f"{export}{sys.executable} program.py")
-                expected = EXPECTED[page]
             else:
                 if command.startswith(WITHOUT_THE_CLUSTER):
                     tour.stop()
@@ -149,6 +151,8 @@ def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None
                     code, output = tour.run(command)
             assert code == EXIT_CODES.get(command, 0), f"{command}\n{output}"
             assert looks_like(output, tour.here(expected)), f"{command}\n{output}"
+        if page == "README.md" and not option:
+            assert "bike-2 is out" in tour.run("streamlog consume rides --from start --exit")[1]
         tour.stop()
     finally:
         if tour.dev is not None:

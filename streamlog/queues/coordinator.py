@@ -128,14 +128,19 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         logs: Logs,
         random: Random,
         limits: NodeLimits,
+        caught_up: asyncio.Event,
     ) -> None:
         super().__init__(group, QueueMachine(), codec, clock, settings)
         self._logs, self._random, self._time, self._limits = logs, random, clock, limits
+        self._caught_up = caught_up
+        """It is set once the node has the metadata that it missed while it was down."""
 
     def begin(self) -> Leading:
         def make(stored: QueueState) -> Queue:
             if not self._time.was_confirmed:
                 raise unavailable("most nodes must first agree on the time")
+            if stored.owner.user and not self._caught_up.is_set():
+                raise unavailable("the node has just started, and may have missed a revocation")
             head, first_id = deepcopy(stored.head), recovery_epoch_of(self.term) * IDS_PER_RECOVERY
             head.next_message_id = max(head.next_message_id, first_id)
             stored = replace(stored, head=head)
@@ -214,6 +219,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
             logs=logs,
             random=random,
             limits=NodeLimits(),
+            caught_up=cluster.caught_up,
         )
 
     def running(self) -> list[Queue]:

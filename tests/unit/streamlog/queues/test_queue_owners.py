@@ -118,6 +118,17 @@ def test_the_owner_survives_snapshots_and_the_loss_of_every_node(make_world):
     assert (owner(world), values(world.receive(wait_ms=2_000))) == ("admin", [b"b"])
 
 
+def test_a_node_that_may_have_missed_a_denial_runs_no_queue_with_an_owner(world):
+    alice, parts = world.user("alice", *EVERYTHING), world.parts(1)
+    parts.cluster.caught_up.clear()
+    assert create(world, alice) == "OK"
+    world.run(3)
+    assert not parts.queues.coordinators.running()
+    parts.cluster.caught_up.set()
+    world.run(3)
+    assert parts.queues.coordinators.running()
+
+
 def test_the_roles_of_an_identity_provider_count_for_the_owner(make_world):
     async def verify(_token, now_ms):
         await asyncio.sleep(0)

@@ -201,6 +201,11 @@ class Principal:
     name: str = ""
     """Of a user; of a node its id, if its certificate says it."""
 
+    @property
+    def user(self) -> str:
+        """The user's name, or "" for a node and for a caller who has not logged in."""
+        return self.name if self.kind is PrincipalKind.USER else ""
+
     def __str__(self) -> str:
         return f"{self.kind.title()}:{self.name}".removesuffix(":")
 

@@ -14,7 +14,7 @@ counts in memory uses a `Shares`. docs/sharing.md lists the limits, and ADR 44 g
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -35,6 +35,19 @@ def room(limit: int, used: int, held: int) -> int:
     `used` is what all users hold together, and `held` is this user's part of it.
     """
     return max(0, limit - used, (ceiling(limit) - used - held) // 2)
+
+
+def counted(limit: int, holdings: Iterable[int]) -> int:
+    """Return the `used` to pass to `room` where a user can exceed the limit without being asked.
+
+    What one user holds beyond the limit is left out, so it does not take the reserve from others.
+    """
+    return sum(min(held, limit) for held in holdings)
+
+
+def limit_within(maximum: int) -> int:
+    """Return the limit whose reserve still fits below a maximum that cannot be exceeded."""
+    return maximum - maximum // (RESERVE_DIVISOR + 1)
 
 
 def explain(user: str, held: int) -> str:
@@ -67,7 +80,10 @@ class Shares:
 
     def room(self, user: str) -> int:
         """Return how much more the user may take now."""
-        return room(self.limit, self.used, self.held(user))
+        limit, used = self.limit, self.used
+        if used > limit:
+            used = counted(limit, self._held.values())
+        return room(limit, used, self.held(user))
 
     def fits(self, user: str, amount: int = 1) -> bool:
         """Return whether the user may take this amount now."""

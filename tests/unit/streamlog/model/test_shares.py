@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.model.shares import ANONYMOUS, Shares, ceiling
+from streamlog.model.shares import ANONYMOUS, Shares, ceiling, limit_within
 
 
 def fill(shares, user):
@@ -31,6 +31,18 @@ def test_the_largest_user_cannot_take_what_a_small_user_releases():
     with shares.holding("small", 10):
         assert shares.used == 266
     assert (shares.room("large"), shares.room("small")) == (0, 32)
+
+
+def test_a_user_who_has_overdrawn_the_limit_leaves_the_reserve_to_others():
+    shares = Shares(256)
+    shares.take("large", 1_000)
+    assert (shares.room("large"), shares.room("small")) == (0, 32)
+
+
+def test_a_limit_within_a_maximum_leaves_room_for_its_reserve():
+    for maximum in range(1_000):
+        shares = Shares(limit_within(maximum))
+        assert sum(fill(shares, user) for user in "abcdefghijkl") <= maximum
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(-60, 60))))

@@ -19,6 +19,7 @@ from streamlog.model.cluster_version import QUEUES, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core.state import PartitionId
 from streamlog.queues.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.queues.v1.owner_pb2 import Owner
 
 TRIES: Final = 100
 RETRY_S: Final = 0.05
@@ -55,16 +56,21 @@ class Forwarding(Generic[CoordinatorT]):
         return await self._coordinators.topic.ensured()
 
     async def _ask(
-        self, to: PartitionId, method: str, request: Message, answer: type[ResponseT]
+        self,
+        to: PartitionId,
+        method: str,
+        request: Message,
+        answer: type[ResponseT],
+        owner: Owner | None = None,
     ) -> ResponseT:
         for _ in range(TRIES):
             try:
-                return await self._calls.call(to, method, request, answer)
+                return await self._calls.call(to, method, request, answer, owner)
             except StreamlogError as error:
                 if error.reason is not Reason.LEADER_NOT_AVAILABLE:
                     raise
             await asyncio.sleep(RETRY_S)
-        return await self._calls.call(to, method, request, answer)
+        return await self._calls.call(to, method, request, answer, owner)
 
     def _coordinator(self, partition: Partition) -> CoordinatorT:
         found = self._coordinators.coordinator(partition.group.creation.group_id)

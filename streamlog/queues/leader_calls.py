@@ -26,6 +26,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core.state import PartitionId
 from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
+from streamlog.queues.v1.owner_pb2 import Owner
 
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
 CALLS_MAX: Final = 200_000
@@ -56,7 +57,7 @@ class LeaderCalls:
     ) -> None:
         self._node_id, self._view, self._host = node_id, view, host
         self._partitions, self._network, self._on_defect = partitions, network, on_defect
-        self._handlers: dict[str, tuple[type[Message], Callable[[Partition, Any], Any]]] = {}
+        self._handlers: dict[str, tuple[type[Message], Callable[..., Any]]] = {}
         self._links: dict[NodeId, _Link] = {}
         self._tasks = TaskOwner(on_defect)
 
@@ -67,6 +68,15 @@ class LeaderCalls:
         handler: Callable[[Partition, RequestT], Awaitable[Message]],
     ) -> None:
         """The handler is cancelled with its caller."""
+        self.register_with_owner(method, kind, lambda at, request, _: handler(at, request))
+
+    def register_with_owner(
+        self,
+        method: str,
+        kind: type[RequestT],
+        handler: Callable[[Partition, RequestT, Owner | None], Awaitable[Message]],
+    ) -> None:
+        """Register a handler that also receives the `owner` that was passed to `call`."""
         self._handlers[method] = kind, handler
 
     def service(self) -> Service:
@@ -78,7 +88,12 @@ class LeaderCalls:
         await self._tasks.stop()
 
     async def call(
-        self, to: PartitionId, method: str, request: Message, answer: type[ResponseT]
+        self,
+        to: PartitionId,
+        method: str,
+        request: Message,
+        answer: type[ResponseT],
+        owner: Owner | None = None,
     ) -> ResponseT:
         """One try. Raises StreamlogError: the handler's, LEADER_NOT_AVAILABLE, or LEADERSHIP_LOST when
         the outcome is unknown."""
@@ -87,7 +102,7 @@ class LeaderCalls:
         if leader is None or (address := self._view.address_of(leader.node_id)) is None:
             raise unavailable(f"no leader of {self._name_of(to)} is known")
         if leader.node_id == self._node_id:
-            response: ResponseT = await self._handle(to, method, request)
+            response: ResponseT = await self._handle(to, method, request, owner)
             return response
         link = self._links.get(leader.node_id)
         if link is None or link.has_ended:
@@ -96,14 +111,20 @@ class LeaderCalls:
                 raise unavailable("the node is stopping")
             self._links[leader.node_id] = link
         data = request.SerializeToString(deterministic=True)
-        sent = CallRequest(method=method, topic_id=to[0], partition=to[1], request=data)
+        sent = CallRequest(
+            method=method, topic_id=to[0], partition=to[1], request=data, owner=owner
+        )
         return parse(answer, await link.call(sent))
 
-    async def _handle(self, to: PartitionId, method: str, request: Message) -> Any:
+    async def _handle(
+        self, to: PartitionId, method: str, request: Message, owner: Owner | None
+    ) -> Any:
         if self._view.partition(*to) is None:
             raise unavailable(f"node {self._node_id} does not know {self._name_of(to)}")
         try:
-            return await self._handlers[method][1](self._partitions.find_leader(*to), request)
+            return await self._handlers[method][1](
+                self._partitions.find_leader(*to), request, owner
+            )
         except Exception as failure:
             error = to_streamlog_error(failure)
         if error.reason in (Reason.NOT_LEADER, Reason.OFFSET_NOT_AVAILABLE):
@@ -122,7 +143,9 @@ class LeaderCalls:
             response = CallResponse(id=call.id)
             try:
                 request = parse(self._handlers[call.method][0], call.request)
-                result = await self._handle((call.topic_id, call.partition), call.method, request)
+                owner = call.owner if call.HasField("owner") else None
+                to = call.topic_id, call.partition
+                result = await self._handle(to, call.method, request, owner)
                 response.response = result.SerializeToString(deterministic=True)
             except Exception as error:
                 response.error.CopyFrom(to_proto(to_streamlog_error(error)))

@@ -25,15 +25,15 @@ _sym_db = _symbol_database.Default()
 from streamlog.v1 import record_pb2 as streamlog_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#streamlog/v1/schedule_service.proto\x12\x0cstreamlog.v1\x1a\x19streamlog/v1/record.proto\"6\n\x07\x44ueTime\x12\x12\n\x08\x64\x65lay_ms\x18\x01 \x01(\x04H\x00\x12\x0f\n\x05\x61t_ms\x18\x02 \x01(\x03H\x00\x42\x06\n\x04time\"\xaf\x01\n\x0fScheduleRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\x12\"\n\x03\x64ue\x18\x03 \x01(\x0b\x32\x15.streamlog.v1.DueTime\x12\x10\n\x03key\x18\x04 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x05 \x01(\x0cH\x01\x88\x01\x01\x12%\n\x07headers\x18\x06 \x03(\x0b\x32\x14.streamlog.v1.HeaderB\x06\n\x04_keyB\x08\n\x06_value\"#\n\x10ScheduleResponse\x12\x0f\n\x07\x63reated\x18\x01 \x01(\x08\"W\n\x14ListScheduledRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\x05limit\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x12\n\npage_token\x18\x03 \x01(\tB\x08\n\x06_limit\"\x83\x01\n\x10ScheduledMessage\x12\n\n\x02id\x18\x01 \x01(\t\x12\x11\n\tdue_at_ms\x18\x02 \x01(\x03\x12*\n\x05state\x18\x03 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState\x12$\n\x06record\x18\x04 \x01(\x0b\x32\x14.streamlog.v1.Record\"\x82\x01\n\x15ListScheduledResponse\x12\x30\n\x08messages\x18\x01 \x03(\x0b\x32\x1e.streamlog.v1.ScheduledMessage\x12\r\n\x05total\x18\x02 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\x0f\n\x07problem\x18\x04 \x01(\t\"3\n\x16\x43\x61ncelScheduledRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\"E\n\x17\x43\x61ncelScheduledResponse\x12*\n\x05state\x18\x01 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState\"R\n\x11RescheduleRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\x12\"\n\x03\x64ue\x18\x03 \x01(\x0b\x32\x15.streamlog.v1.DueTime\"@\n\x12RescheduleResponse\x12*\n\x05state\x18\x01 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState*\x9e\x01\n\rScheduleState\x12\x1e\n\x1aSCHEDULE_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16SCHEDULE_STATE_PENDING\x10\x01\x12\x1a\n\x16SCHEDULE_STATE_SENDING\x10\x02\x12\x17\n\x13SCHEDULE_STATE_SENT\x10\x03\x12\x1c\n\x18SCHEDULE_STATE_CANCELLED\x10\x04\x32\xe7\x02\n\x0fScheduleService\x12I\n\x08Schedule\x12\x1d.streamlog.v1.ScheduleRequest\x1a\x1e.streamlog.v1.ScheduleResponse\x12X\n\rListScheduled\x12\".streamlog.v1.ListScheduledRequest\x1a#.streamlog.v1.ListScheduledResponse\x12^\n\x0f\x43\x61ncelScheduled\x12$.streamlog.v1.CancelScheduledRequest\x1a%.streamlog.v1.CancelScheduledResponse\x12O\n\nReschedule\x12\x1f.streamlog.v1.RescheduleRequest\x1a .streamlog.v1.RescheduleResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#streamlog/v1/schedule_service.proto\x12\x0cstreamlog.v1\x1a\x19streamlog/v1/record.proto\"6\n\x07\x44ueTime\x12\x12\n\x08\x64\x65lay_ms\x18\x01 \x01(\x04H\x00\x12\x0f\n\x05\x61t_ms\x18\x02 \x01(\x03H\x00\x42\x06\n\x04time\"\xaf\x01\n\x0fScheduleRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\x12\"\n\x03\x64ue\x18\x03 \x01(\x0b\x32\x15.streamlog.v1.DueTime\x12\x10\n\x03key\x18\x04 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x05 \x01(\x0cH\x01\x88\x01\x01\x12%\n\x07headers\x18\x06 \x03(\x0b\x32\x14.streamlog.v1.HeaderB\x06\n\x04_keyB\x08\n\x06_value\"#\n\x10ScheduleResponse\x12\x0f\n\x07\x63reated\x18\x01 \x01(\x08\"W\n\x14ListScheduledRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\x05limit\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x12\n\npage_token\x18\x03 \x01(\tB\x08\n\x06_limit\"\xa7\x01\n\x10ScheduledMessage\x12\n\n\x02id\x18\x01 \x01(\t\x12\x11\n\tdue_at_ms\x18\x02 \x01(\x03\x12*\n\x05state\x18\x03 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState\x12$\n\x06record\x18\x04 \x01(\x0b\x32\x14.streamlog.v1.Record\x12\r\n\x05owner\x18\x05 \x01(\t\x12\x13\n\x0bheld_reason\x18\x06 \x01(\t\"\x82\x01\n\x15ListScheduledResponse\x12\x30\n\x08messages\x18\x01 \x03(\x0b\x32\x1e.streamlog.v1.ScheduledMessage\x12\r\n\x05total\x18\x02 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\x0f\n\x07problem\x18\x04 \x01(\t\"3\n\x16\x43\x61ncelScheduledRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\"E\n\x17\x43\x61ncelScheduledResponse\x12*\n\x05state\x18\x01 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState\"R\n\x11RescheduleRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\t\x12\"\n\x03\x64ue\x18\x03 \x01(\x0b\x32\x15.streamlog.v1.DueTime\"@\n\x12RescheduleResponse\x12*\n\x05state\x18\x01 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState*\x9e\x01\n\rScheduleState\x12\x1e\n\x1aSCHEDULE_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16SCHEDULE_STATE_PENDING\x10\x01\x12\x1a\n\x16SCHEDULE_STATE_SENDING\x10\x02\x12\x17\n\x13SCHEDULE_STATE_SENT\x10\x03\x12\x1c\n\x18SCHEDULE_STATE_CANCELLED\x10\x04\x32\xe7\x02\n\x0fScheduleService\x12I\n\x08Schedule\x12\x1d.streamlog.v1.ScheduleRequest\x1a\x1e.streamlog.v1.ScheduleResponse\x12X\n\rListScheduled\x12\".streamlog.v1.ListScheduledRequest\x1a#.streamlog.v1.ListScheduledResponse\x12^\n\x0f\x43\x61ncelScheduled\x12$.streamlog.v1.CancelScheduledRequest\x1a%.streamlog.v1.CancelScheduledResponse\x12O\n\nReschedule\x12\x1f.streamlog.v1.RescheduleRequest\x1a .streamlog.v1.RescheduleResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamlog.v1.schedule_service_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_SCHEDULESTATE']._serialized_start=982
-  _globals['_SCHEDULESTATE']._serialized_end=1140
+  _globals['_SCHEDULESTATE']._serialized_start=1018
+  _globals['_SCHEDULESTATE']._serialized_end=1176
   _globals['_DUETIME']._serialized_start=80
   _globals['_DUETIME']._serialized_end=134
   _globals['_SCHEDULEREQUEST']._serialized_start=137
@@ -43,17 +43,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTSCHEDULEDREQUEST']._serialized_start=351
   _globals['_LISTSCHEDULEDREQUEST']._serialized_end=438
   _globals['_SCHEDULEDMESSAGE']._serialized_start=441
-  _globals['_SCHEDULEDMESSAGE']._serialized_end=572
-  _globals['_LISTSCHEDULEDRESPONSE']._serialized_start=575
-  _globals['_LISTSCHEDULEDRESPONSE']._serialized_end=705
-  _globals['_CANCELSCHEDULEDREQUEST']._serialized_start=707
-  _globals['_CANCELSCHEDULEDREQUEST']._serialized_end=758
-  _globals['_CANCELSCHEDULEDRESPONSE']._serialized_start=760
-  _globals['_CANCELSCHEDULEDRESPONSE']._serialized_end=829
-  _globals['_RESCHEDULEREQUEST']._serialized_start=831
-  _globals['_RESCHEDULEREQUEST']._serialized_end=913
-  _globals['_RESCHEDULERESPONSE']._serialized_start=915
-  _globals['_RESCHEDULERESPONSE']._serialized_end=979
-  _globals['_SCHEDULESERVICE']._serialized_start=1143
-  _globals['_SCHEDULESERVICE']._serialized_end=1502
+  _globals['_SCHEDULEDMESSAGE']._serialized_end=608
+  _globals['_LISTSCHEDULEDRESPONSE']._serialized_start=611
+  _globals['_LISTSCHEDULEDRESPONSE']._serialized_end=741
+  _globals['_CANCELSCHEDULEDREQUEST']._serialized_start=743
+  _globals['_CANCELSCHEDULEDREQUEST']._serialized_end=794
+  _globals['_CANCELSCHEDULEDRESPONSE']._serialized_start=796
+  _globals['_CANCELSCHEDULEDRESPONSE']._serialized_end=865
+  _globals['_RESCHEDULEREQUEST']._serialized_start=867
+  _globals['_RESCHEDULEREQUEST']._serialized_end=949
+  _globals['_RESCHEDULERESPONSE']._serialized_start=951
+  _globals['_RESCHEDULERESPONSE']._serialized_end=1015
+  _globals['_SCHEDULESERVICE']._serialized_start=1179
+  _globals['_SCHEDULESERVICE']._serialized_end=1538
 # @@protoc_insertion_point(module_scope)

@@ -61,16 +61,20 @@ class ListScheduledRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
 
 class ScheduledMessage(_message.Message):
-    __slots__ = ("id", "due_at_ms", "state", "record")
+    __slots__ = ("id", "due_at_ms", "state", "record", "owner", "held_reason")
     ID_FIELD_NUMBER: _ClassVar[int]
     DUE_AT_MS_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    HELD_REASON_FIELD_NUMBER: _ClassVar[int]
     id: str
     due_at_ms: int
     state: ScheduleState
     record: _record_pb2.Record
-    def __init__(self, id: _Optional[str] = ..., due_at_ms: _Optional[int] = ..., state: _Optional[_Union[ScheduleState, str]] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ...) -> None: ...
+    owner: str
+    held_reason: str
+    def __init__(self, id: _Optional[str] = ..., due_at_ms: _Optional[int] = ..., state: _Optional[_Union[ScheduleState, str]] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., owner: _Optional[str] = ..., held_reason: _Optional[str] = ...) -> None: ...
 
 class ListScheduledResponse(_message.Message):
     __slots__ = ("messages", "total", "next_page_token", "problem")

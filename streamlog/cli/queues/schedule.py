@@ -161,7 +161,10 @@ def _head(message: ScheduledMessage) -> dict[str, Any]:
 
 
 def _row(message: ScheduledMessage) -> dict[str, Any]:
-    return _head(message) | {
+    head = _head(message) | {"owner": printable(message.owner.encode()) or None}
+    if message.held_reason:
+        head["state"] = "held"
+    return head | {
         name: printable(data[:SHOWN_BYTES]) + "..." * (len(data) > SHOWN_BYTES) if data else None
         for name, data in (("key", message.key), ("value", message.value))
     }
@@ -170,6 +173,8 @@ def _row(message: ScheduledMessage) -> dict[str, Any]:
 def _fields(message: ScheduledMessage) -> dict[str, Any]:
     return {
         **_head(message),
+        "owner": message.owner,
+        "held_reason": message.held_reason,
         **text_of("key", message.key),
         **text_of("value", message.value),
         "headers": [{"name": name, **text_of("value", value)} for name, value in message.headers],

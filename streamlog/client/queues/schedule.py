@@ -27,6 +27,10 @@ class ScheduledMessage:
     headers: Headers
     is_sending: bool
     """It is too late to cancel or reschedule it."""
+    owner: str = ""
+    """The user who scheduled it. It is empty if the message was scheduled without a login."""
+    held_reason: str = ""
+    """The permission that the owner lacks, if the message is due and is held for that reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,4 +147,6 @@ def _message(told: pb.ScheduledMessage) -> ScheduledMessage:
         record.value if record.HasField("value") else None,
         tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),
         told.state == pb.SCHEDULE_STATE_SENDING,
+        told.owner,
+        told.held_reason,
     )

@@ -204,6 +204,9 @@ DELEGATIONS: Final[Mapping[str, Delegation]] = {
     "A queue holds retention back": Delegation(
         _QUEUE_OWNER, (_topic(Operation.ALTER_CONFIGS, _BOUND_TOPICS),)
     ),
+    "A scheduled message is stored": Delegation(
+        "the user who scheduled it", (_topic(Operation.WRITE, "its topic"),)
+    ),
 }
 """By what is done. To create or alter a queue, the caller needs all of these that the queue uses."""
 

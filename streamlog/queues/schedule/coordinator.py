@@ -45,6 +45,11 @@ class Senders:
         sender = self.running.get(topic_id)
         (sender.changed if sender else self._missing).set()
 
+    def wake_all(self) -> None:
+        """Make every sender check its owners' permissions again."""
+        for sender in self.running.values():
+            sender.changed.set()
+
     async def _start_missing(self) -> None:
         tasks = TaskOwner(log_failure)
         try:
@@ -73,10 +78,11 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
         clock: ClusterClock,
         settings: LiveSettings,
         logs: Logs,
+        caught_up: asyncio.Event,
         group: ReplicatedGroup,
     ) -> None:
         super().__init__(group, ScheduleMachine(), codec, clock, settings)
-        self._logs = logs
+        self._logs, self._caught_up = logs, caught_up
 
     def now_ms(self) -> int:
         """Raises LEADER_NOT_AVAILABLE while the time is a guess: that may be years ahead."""
@@ -84,8 +90,18 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
             raise unavailable("the clocks of most nodes have not agreed on the time yet")
         return self._clock.wall_ms()
 
+    def unconfirmed_now_ms(self) -> int:
+        """Return the time even while it is a guess. Use it for reports, never to send anything."""
+        return self._clock.wall_ms()
+
     def begin(self) -> Senders:
-        make = partial(Sender, execute=self.execute, logs=self._logs, now_ms=self.now_ms)
+        make = partial(
+            Sender,
+            execute=self.execute,
+            logs=self._logs,
+            now_ms=self.now_ms,
+            caught_up=self._caught_up,
+        )
         return Senders(lambda: self.state, make)
 
     def follow(self, leading: Senders, records: Sequence[ScheduleChange], state: State) -> None:
@@ -118,7 +134,13 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
             lambda now: (now.groups_partitions, now.groups_replication_factor),
         )
         super().__init__(topic, cluster, host)
-        self._make = partial(ScheduleCoordinator, codec, clock, settings, logs)
+        self._make = partial(ScheduleCoordinator, codec, clock, settings, logs, cluster.caught_up)
+        cluster.view.on_policy_changed(self._policy_changed)
+
+    def _policy_changed(self) -> None:
+        for coordinator in self.coordinators():
+            if coordinator.leads:
+                coordinator.leading().wake_all()
 
     async def start(self) -> None:
         """No task runs before the topic exists."""

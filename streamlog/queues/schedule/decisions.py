@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from heapq import merge
 from itertools import islice, takewhile
 from typing import Final
 
 from replication.runtime.machine import Decision
 from streamlog.cluster.metadata.state import Topic
+from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.schedule.state import CANCELLED, EMPTY, PENDING, Entry, State
+from streamlog.queues.schedule.state import (
+    BY_TIME,
+    CANCELLED,
+    EMPTY,
+    PENDING,
+    Entry,
+    Holding,
+    State,
+)
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.queues.v1.schedules_pb2 import ScheduleChange, ScheduleEntry, ScheduleRound
 from streamlog.v1 import schedule_service_pb2 as pb
@@ -17,7 +27,7 @@ from streamlog.v1 import schedule_service_pb2 as pb
 PENDING_MAX: Final = 100_000
 PENDING_BYTES_MAX: Final = 32 << 20
 ENDED_MAX: Final = 200_000
-"""These three are of one coordinator."""
+"""These three limits apply to each coordinator, and are divided among its users."""
 REMEMBERED_MS: Final = 300_000
 """The id of a message that was sent or cancelled."""
 STEP_ENTRIES: Final = 250
@@ -31,7 +41,7 @@ def add(topic_id: int, entry: ScheduleEntry, state: State) -> Decided:
     """Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL, OVERLOADED."""
     known = state.get(topic_id, EMPTY).by_id.get(entry.id)
     if known is None:
-        _check_room(state, entry.ByteSize())
+        _check_room(state, entry.owner.user, entry.ByteSize())
         change = ScheduleChange(topic_id=topic_id, added=entry)
         return Decision((change,), pb.ScheduleResponse(created=True))
     if known.state != CANCELLED and known.parsed().fingerprint == entry.fingerprint:
@@ -41,18 +51,43 @@ def add(topic_id: int, entry: ScheduleEntry, state: State) -> Decided:
     raise StreamlogError(Reason.SCHEDULE_ID_IN_USE, why)
 
 
-def _check_room(state: State, size_bytes: int) -> None:
+def _check_room(state: State, user: str, size_bytes: int) -> None:
+    """Raise unless the user may add a message of this size; see `streamlog.model.shares`."""
     count = sum(len(each.pending) for each in state.values())
-    held_bytes = sum(each.pending_bytes for each in state.values())
-    if count >= PENDING_MAX or held_bytes + size_bytes > PENDING_BYTES_MAX:
-        raise StreamlogError(
-            Reason.SCHEDULE_FULL,
-            f"the topic's coordinator holds {count:,} scheduled messages of {held_bytes:,} bytes, and"
-            f" takes {PENDING_MAX:,} or {PENDING_BYTES_MAX:,} bytes; cancel some, or wait until they are due",
-        )
-    if sum(len(each.ended) for each in state.values()) >= ENDED_MAX:
+    used_bytes = sum(each.pending_bytes for each in state.values())
+    ended = sum(len(each.ended) for each in state.values())
+    if count < PENDING_MAX and used_bytes + size_bytes <= PENDING_BYTES_MAX and ended < ENDED_MAX:
+        return
+    holdings = _holdings(state)
+    held = holdings.get(user, Holding())
+    if not shares.room(PENDING_MAX, count, held.pending):
+        raise _full(count, used_bytes, shares.explain(user, held.pending))
+    if size_bytes > shares.room(PENDING_BYTES_MAX, used_bytes, held.pending_bytes):
+        raise _full(count, used_bytes, shares.explain(user, held.pending_bytes))
+    # Pending messages end whether or not there is room, so a user can exceed this limit.
+    ended = shares.counted(ENDED_MAX, (each.ended for each in holdings.values()))
+    if not shares.room(ENDED_MAX, ended, held.ended):
         why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, the most that it takes"
+        why += shares.explain(user, held.ended)
         raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
+
+
+def _holdings(state: State) -> dict[str, Holding]:
+    """Return what each user holds in all topics of the coordinator."""
+    holdings: dict[str, Holding] = {}
+    for schedule in state.values():
+        for user, holding in schedule.holdings.items():
+            holdings[user] = holding.plus(holdings[user]) if user in holdings else holding
+    return holdings
+
+
+def _full(count: int, used_bytes: int, share: str) -> StreamlogError:
+    return StreamlogError(
+        Reason.SCHEDULE_FULL,
+        f"the topic's coordinator holds {count:,} scheduled messages of {used_bytes:,} bytes, and"
+        f" takes {PENDING_MAX:,} or {PENDING_BYTES_MAX:,} bytes{share}; cancel some, or wait until"
+        " they are due",
+    )
 
 
 def cancel(topic_id: int, id_: str, now_ms: int, state: State) -> Decided:
@@ -70,14 +105,28 @@ def move(topic_id: int, id_: str, due_ms: int, state: State) -> Decided:
     return Decision((change,) if found == PENDING else (), pb.RescheduleResponse(state=found))
 
 
-def begin_round(topic: Topic, outbox: Outbox, now_ms: int, state: State) -> Decided:
-    """Of the first that are due, unless there is a round."""
+def begin_round(
+    topic: Topic, outbox: Outbox, owners: Iterable[bytes], now_ms: int, state: State
+) -> Decided:
+    """Begin a round with the first due messages of these owners, unless there is a round."""
     schedule = state.get(topic.topic_id, EMPTY)
     room_bytes = min(ROUND_BYTES, topic.config.max_batch_bytes)
-    ids = [each.id for each in fitting(_before(schedule.pending, now_ms), room_bytes)]
+    pending = merge(*(schedule.by_owner.get(each, ()) for each in owners), key=BY_TIME)
+    ids = [each.id for each in fitting(_before(pending, now_ms), room_bytes)]
     began = ScheduleRound(outbox=outbox, partition_count=len(topic.partitions), ids=ids)
     change = ScheduleChange(topic_id=topic.topic_id, began=began)
     return Decision((change,) if ids and schedule.round is None else (), None)
+
+
+def withdraw(topic_id: int, round_: ScheduleRound, ids: Collection[str], state: State) -> Decided:
+    """Take messages out of the round, which makes them pending again.
+
+    The caller must know that the batches which have these messages were never stored.
+    """
+    rest = [each for each in round_.ids if each not in ids]
+    began = ScheduleRound(outbox=round_.outbox, partition_count=round_.partition_count, ids=rest)
+    change = ScheduleChange(topic_id=topic_id, began=began)
+    return Decision((change,) if state.get(topic_id, EMPTY).round == round_ else (), None)
 
 
 def end_round(topic_id: int, sent: ScheduleRound, now_ms: int, state: State) -> Decided:

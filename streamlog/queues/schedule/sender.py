@@ -6,14 +6,16 @@ import asyncio
 import zlib
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from math import inf
 from typing import Final
 
 from streamlog.broker.error_mapping import to_streamlog_error
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
-from streamlog.queues.schedule import decisions
+from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.state import Command, Schedule, State
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.queues.v1.schedules_pb2 import ScheduleRound
@@ -39,11 +41,21 @@ class Sender:
         execute: Callable[[Command], Awaitable[object]],
         logs: Logs,
         now_ms: Callable[[], int],
+        caught_up: asyncio.Event,
     ) -> None:
+        """`caught_up` is set once the node has the metadata that it missed while it was down."""
+        self._caught_up = caught_up
         self._topic_id, self._execute, self._logs, self._now_ms = topic_id, execute, logs, now_ms
         self._outbox, self._outbox_is_used = Outbox(), True
         self._stored: dict[int, None] = {}
         """Partitions that have their batch of the round."""
+        self._tried: dict[int, None] = {}
+        """Partitions to which this sender may have written a batch of the round."""
+        self._withdrawn: dict[str, None] = {}
+        """Ids that are being taken out of the round. The change may commit even if its call fails,
+        so these must not be sent in this round, whatever permission returns."""
+        self._holds: dict[bytes, str] = {}
+        """The holds that were logged."""
         self._wall_ahead_ms = self._held_until_ms = -inf
         self.changed = asyncio.Event()
         self.problem = ""
@@ -60,7 +72,6 @@ class Sender:
 
     async def _step(self, schedule: Schedule) -> None:
         topic_id, now_ms = self._topic_id, self._now_ms()
-        due_ms = next((each.time_ms for each in schedule.pending), inf)
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
         forget_ms = ended_ms + decisions.REMEMBERED_MS + FORGET_LATE_MS
         forget_ms = max(forget_ms, now_ms + self._held_ms(now_ms))
@@ -74,17 +85,30 @@ class Sender:
         elif self._outbox_is_used:  # Ahead of time: it may take a call to the metadata's leader.
             self._outbox = await self._logs.next_outbox(self._outbox, (topic_id, 0))
             self._outbox_is_used = False
-        elif due_ms < now_ms:
-            if (topic := self._logs.view.topic_by_id(topic_id)) is None:
-                raise unavailable("the coordinator does not know the topic yet")
-            self._outbox_is_used, self._stored = True, {}
-            await self._execute(partial(decisions.begin_round, topic, self._outbox, now_ms))
+        elif (due := self._due(schedule, now_ms)).allowed:
+            self._outbox_is_used, self._stored, self._tried, self._withdrawn = True, {}, {}, {}
+            begin = partial(decisions.begin_round, self._topic(), self._outbox, due.allowed, now_ms)
+            await self._execute(begin)
         else:
             self.problem = ""
-            sleep_ms = min(min(due_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
+            sleep_ms = min(min(due.next_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
             with suppress(TimeoutError):
                 async with asyncio.timeout(sleep_ms / 1_000):
                     await self.changed.wait()
+
+    def _topic(self) -> Topic:
+        if (topic := self._logs.view.topic_by_id(self._topic_id)) is None:
+            raise unavailable("the coordinator does not know the topic yet")
+        return topic
+
+    def _due(self, schedule: Schedule, now_ms: int) -> holds.Due:
+        topic = self._topic()
+        due = holds.find_due(self._logs.view, topic, schedule, now_ms)
+        if not self._caught_up.is_set() and (due.held or any(due.allowed)):
+            raise unavailable("the coordinator has just started, and may have missed a revocation")
+        holds.log_changes(topic, self._holds, due)
+        self._holds = due.held
+        return due
 
     def _held_ms(self, now_ms: int) -> float:
         """How much longer no id is forgotten. After a leap of the time, which a new sender can not rule
@@ -97,16 +121,35 @@ class Sender:
 
     async def _send(self, schedule: Schedule, round_: ScheduleRound, now_ms: int) -> None:
         batches: dict[int, list[Record]] = {}
+        # A round that an earlier coordinator began may be in any partition already.
+        is_own = round_.outbox == self._outbox
+        held_reason = cache(partial(holds.held_reason, self._logs.view, self._topic()))
         for id_ in round_.ids:
-            record = schedule.entry(id_).parsed().record
+            entry = schedule.entry(id_)
+            record = entry.parsed().record
             record.timestamp_delta_ms = now_ms
             key = record.key if record.HasField("key") else id_.encode()
-            batches.setdefault(zlib.crc32(key) % round_.partition_count, []).append(record)
+            partition = zlib.crc32(key) % round_.partition_count
+            batches.setdefault(partition, []).append(record)
+            if is_own and partition not in self._tried and held_reason(entry.owner):
+                self._withdrawn[id_] = None
+        if withdrawn := [each for each in round_.ids if each in self._withdrawn]:
+            await self._execute(partial(decisions.withdraw, self._topic_id, round_, withdrawn))
+            return
 
         async def append(partition: int) -> None:
             outbox = Outbox(partition=partition)
             outbox.MergeFrom(round_.outbox)
-            await self._logs.append(outbox, batches[partition])
+            is_first_try = partition not in self._tried
+            self._tried[partition] = None
+            try:
+                await self._logs.append(outbox, batches[partition])
+            except StreamlogError as error:
+                if (
+                    is_first_try and error.reason is Reason.LEADER_NOT_AVAILABLE
+                ):  # Nothing was done.
+                    del self._tried[partition]
+                raise
             self._stored[partition] = None
 
         appends = (append(each) for each in batches if each not in self._stored)

@@ -22,10 +22,12 @@ from streamlog.model.record_set import HEADERS_MAX
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
 from streamlog.queues.forwarding import Forwarding, guarded
 from streamlog.queues.leader_calls import LeaderCalls
-from streamlog.queues.schedule import decisions
+from streamlog.queues.owners import owner_of
+from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinator, ScheduleCoordinators
 from streamlog.queues.schedule.state import EMPTY, PENDING
 from streamlog.queues.topics import require_topics
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.schedules_pb2 import ScheduleEntry
 from streamlog.v1 import schedule_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
@@ -45,28 +47,44 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
     ) -> None:
         super().__init__("scheduled messages", view, calls, coordinators)
         for name, method in _METHODS.items():
-            calls.register(name, method.request, partial(self._answer, method))
+            calls.register_with_owner(name, method.request, partial(self._answer, method))
 
     def service(self) -> Service:
         """For the listeners."""
         unary = {name: partial(guarded, partial(self._forward, name)) for name in _METHODS}
         return Service(SERVICE, unary, {})
 
-    async def _forward(self, name: str, _: Call, data: bytes) -> bytes:
+    async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
         request: Any = parse(_METHODS[name].request, data)
         request.DiscardUnknownFields()
         check_not_internal(request.topic)
         to = await self._partition_of(request.topic)
-        return (await self._ask(to, name, request, _METHODS[name].response)).SerializeToString()
+        # The owner travels beside the request, which a coordinator of an older release must parse.
+        response = await self._ask(to, name, request, _METHODS[name].response, owner_of(call))
+        return response.SerializeToString()
 
-    async def _answer(self, method: _Method, at: Partition, request: Any) -> Any:
+    async def _answer(
+        self, method: _Method, at: Partition, request: Any, owner: Owner | None
+    ) -> Any:
         await require_topics(self._view, [request.topic])
         topic = self._view.topic(request.topic)
         assert topic is not None
-        return await method.answer(self._coordinator(at), topic, request)
+        return await method.answer(
+            _Context(self._coordinator(at), topic, owner, self._view), request
+        )
 
 
-async def _schedule(at: ScheduleCoordinator, topic: Topic, asked: pb.ScheduleRequest) -> object:
+class _Context(NamedTuple):
+    """What a method needs at the coordinator, besides its request."""
+
+    at: ScheduleCoordinator
+    topic: Topic
+    caller: Owner | None
+    view: ClusterView
+
+
+async def _schedule(context: _Context, asked: pb.ScheduleRequest) -> object:
+    at, topic = context.at, context.topic
     if not (0 < len(asked.id.encode()) <= ID_BYTES_MAX and asked.id.isprintable()):
         shown = asked.id[: ID_BYTES_MAX + 1]
         raise _invalid(f"id is {shown!r}; give 1 to {ID_BYTES_MAX} bytes of printable text")
@@ -76,22 +94,24 @@ async def _schedule(at: ScheduleCoordinator, topic: Topic, asked: pb.ScheduleReq
         state=PENDING,
         record=_record(topic, asked),
         fingerprint=zlib.crc32(asked.SerializeToString(deterministic=True)),
+        owner=context.caller,
     )
     return await at.execute(partial(decisions.add, topic.topic_id, entry))
 
 
-async def _cancel(
-    at: ScheduleCoordinator, topic: Topic, asked: pb.CancelScheduledRequest
-) -> object:
+async def _cancel(context: _Context, asked: pb.CancelScheduledRequest) -> object:
+    at, topic = context.at, context.topic
     return await at.execute(partial(decisions.cancel, topic.topic_id, asked.id, at.now_ms()))
 
 
-async def _move(at: ScheduleCoordinator, topic: Topic, asked: pb.RescheduleRequest) -> object:
+async def _move(context: _Context, asked: pb.RescheduleRequest) -> object:
+    at, topic = context.at, context.topic
     due_ms = _due_ms(asked.due, at.now_ms())
     return await at.execute(partial(decisions.move, topic.topic_id, asked.id, due_ms))
 
 
-async def _list(at: ScheduleCoordinator, topic: Topic, asked: pb.ListScheduledRequest) -> object:
+async def _list(context: _Context, asked: pb.ListScheduledRequest) -> object:
+    at, topic = context.at, context.topic
     limit = asked.limit if asked.HasField("limit") else PAGE_MESSAGES
     if limit > PAGE_MESSAGES_MAX:
         raise _invalid(f"limit is {limit}; allowed are 0 to {PAGE_MESSAGES_MAX:,}")
@@ -102,12 +122,19 @@ async def _list(at: ScheduleCoordinator, topic: Topic, asked: pb.ListScheduledRe
     start = (int(token[1]), int(token[2])) if token else ()
     entries = list(islice(schedule.pending.starting_at(start), limit + 1))
     sender = at.leading().running.get(topic.topic_id)
+    now_ms = at.unconfirmed_now_ms()
+    due = holds.find_due(context.view, topic, schedule, now_ms)
+    problems = (sender.problem if sender else "", due.problem())
     page = pb.ListScheduledResponse(
-        total=len(schedule.pending), problem=sender.problem if sender else ""
+        total=len(schedule.pending), problem="; ".join(filter(None, problems))
     )
     for each in decisions.fitting(entries[:limit], PAGE_BYTES):
         state, record = schedule.state_of(each.id), each.parsed().record
-        page.messages.add(id=each.id, due_at_ms=each.time_ms, state=state, record=record)
+        listed = page.messages.add(
+            id=each.id, due_at_ms=each.time_ms, state=state, record=record, owner=each.user
+        )
+        if state == PENDING and each.time_ms < now_ms:
+            listed.held_reason = due.held.get(each.owner, "")
     if limit and (rest := entries[len(page.messages) :]):
         page.next_page_token = f"{rest[0].time_ms}.{rest[0].sequence}"
     return page
@@ -116,7 +143,7 @@ async def _list(at: ScheduleCoordinator, topic: Topic, asked: pb.ListScheduledRe
 class _Method(NamedTuple):
     request: type[Message]
     response: type[Message]
-    answer: Callable[[ScheduleCoordinator, Topic, Any], Awaitable[object]]
+    answer: Callable[[_Context, Any], Awaitable[object]]
 
 
 _METHODS: Final = {

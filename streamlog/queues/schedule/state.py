@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
 from operator import attrgetter
+from sys import intern
 from typing import Final, NamedTuple
 
 from replication.runtime.machine import Decision, StateMachine
@@ -32,20 +33,41 @@ class Entry(NamedTuple):
     id: str
     state: pb.ScheduleState
     stored: bytes
+    owner: bytes
+    """The serialized Owner, or empty if the message has none."""
+    user: str
+    """The name of that owner."""
 
     @classmethod
     def of(cls, stored: bytes) -> Entry:
         """Of a serialized one."""
         parsed = ScheduleEntry.FromString(stored)
-        return cls(parsed.time_ms, parsed.sequence, parsed.id, parsed.state, stored)
+        owner, user = parsed.owner.SerializeToString(deterministic=True), intern(parsed.owner.user)
+        return cls(parsed.time_ms, parsed.sequence, parsed.id, parsed.state, stored, owner, user)
 
     def parsed(self) -> ScheduleEntry:
         """A copy for the caller."""
         return ScheduleEntry.FromString(self.stored)
 
 
+class Holding(NamedTuple):
+    """How much of a coordinator's limits the messages of one user take."""
+
+    pending: int = 0
+    pending_bytes: int = 0
+    ended: int = 0
+
+    def plus(self, other: Holding) -> Holding:
+        """Return the sum of both."""
+        return Holding(self[0] + other[0], self[1] + other[1], self[2] + other[2])
+
+
 class Schedule(NamedTuple):
-    """Of one topic. Invariant: each entry is in `by_id`, and in one of `pending` and `ended`."""
+    """The messages of one topic.
+
+    Invariant: each entry is in `by_id`, and in one of `pending` and `ended`.
+    Invariant: `by_owner` and `holdings` follow from the entries, and have no empty values.
+    """
 
     by_id: SortedItems[Entry]
     pending: SortedItems[Entry]
@@ -53,6 +75,10 @@ class Schedule(NamedTuple):
     ended: SortedItems[Entry]
     pending_bytes: int
     round: ScheduleRound | None
+    by_owner: Mapping[bytes, SortedItems[Entry]]
+    """`pending`, divided by `Entry.owner`, so that a round never has to scan held messages."""
+    holdings: Mapping[str, Holding]
+    """By the name of the user."""
 
     def entry(self, id_: str) -> Entry:
         """One that is known."""
@@ -68,15 +94,42 @@ class Schedule(NamedTuple):
         return entry.state if entry else pb.SCHEDULE_STATE_UNSPECIFIED
 
 
+BY_TIME: Final = attrgetter("time_ms", "sequence")
+"""The order in which messages are sent."""
+_NO_ENTRIES: Final[SortedItems[Entry]] = SortedItems.of(BY_TIME, ())
+_NOTHING: Final = Holding()
+
+
+def _counted(
+    before: Mapping[str, Holding], entries: Iterable[Entry], sign: int
+) -> dict[str, Holding]:
+    """Return the holdings with these entries added (`sign` is 1) or removed (-1)."""
+    after = dict(before)
+    for entry in entries:
+        pending, size_bytes, ended = after.pop(entry.user, _NOTHING)
+        if entry.state == PENDING:
+            holding = Holding(pending + sign, size_bytes + sign * len(entry.stored), ended)
+        else:
+            holding = Holding(pending, size_bytes, ended + sign)
+        if holding != _NOTHING:
+            after[entry.user] = holding
+    return after
+
+
 def _restored(stored: StoredSchedule) -> Schedule:
-    entries, by_time = list(map(Entry.of, stored.entries)), attrgetter("time_ms", "sequence")
-    pending = [each for each in entries if each.state == PENDING]
+    entries = list(map(Entry.of, stored.entries))
+    pending = sorted((each for each in entries if each.state == PENDING), key=BY_TIME)
+    by_owner: dict[bytes, list[Entry]] = {}
+    for each in pending:
+        by_owner.setdefault(each.owner, []).append(each)
     return Schedule(
         SortedItems.of(attrgetter("id"), entries),
-        SortedItems.of(by_time, pending),
-        SortedItems.of(by_time, (each for each in entries if each.state != PENDING)),
+        SortedItems.of(BY_TIME, pending),
+        SortedItems.of(BY_TIME, (each for each in entries if each.state != PENDING)),
         sum(len(each.stored) for each in pending),
         stored.round if stored.HasField("round") else None,
+        {owner: SortedItems.of(BY_TIME, owned) for owner, owned in by_owner.items()},
+        _counted({}, entries, 1),
     )
 
 
@@ -139,7 +192,9 @@ def _changed(schedule: Schedule, change: ScheduleChange, offset: Offset) -> Sche
                 schedule = _updated(schedule, id_, SENT, change.time_ms)
             schedule = schedule._replace(round=None)
         case "forgotten":
-            for entry in islice(schedule.ended, change.forgotten):
+            forgotten = list(islice(schedule.ended, change.forgotten))
+            schedule = schedule._replace(holdings=_counted(schedule.holdings, forgotten, -1))
+            for entry in forgotten:
                 by_id, ended = schedule.by_id.without(entry), schedule.ended.without(entry)
                 schedule = schedule._replace(by_id=by_id, ended=ended)
         case "dropped":
@@ -155,20 +210,31 @@ def _updated(schedule: Schedule, id_: str, state: pb.ScheduleState, time_ms: int
     after.state, after.time_ms = state, time_ms
     if state != PENDING:
         after.ClearField("record")
-    pending, size_bytes = (
-        schedule.pending.without(before),
-        schedule.pending_bytes - len(before.stored),
+        if after.HasField("owner"):
+            after.owner.ClearField("given_roles")
+    by_owner = dict(schedule.by_owner)
+    if rest := by_owner.pop(before.owner).without(before):
+        by_owner[before.owner] = rest
+    schedule = schedule._replace(
+        pending=schedule.pending.without(before),
+        pending_bytes=schedule.pending_bytes - len(before.stored),
+        by_owner=by_owner,
+        holdings=_counted(schedule.holdings, [before], -1),
     )
-    return _with(schedule._replace(pending=pending, pending_bytes=size_bytes), after)
+    return _with(schedule, after)
 
 
 def _with(schedule: Schedule, parsed: ScheduleEntry) -> Schedule:
     entry = Entry.of(parsed.SerializeToString(deterministic=True))
-    by_id = schedule.by_id.with_item(entry)
+    by_id, holdings = schedule.by_id.with_item(entry), _counted(schedule.holdings, [entry], 1)
     if entry.state != PENDING:
-        return schedule._replace(by_id=by_id, ended=schedule.ended.with_item(entry))
-    pending, size_bytes = (
-        schedule.pending.with_item(entry),
-        schedule.pending_bytes + len(entry.stored),
+        ended = schedule.ended.with_item(entry)
+        return schedule._replace(by_id=by_id, ended=ended, holdings=holdings)
+    owned = schedule.by_owner.get(entry.owner, _NO_ENTRIES).with_item(entry)
+    return schedule._replace(
+        by_id=by_id,
+        pending=schedule.pending.with_item(entry),
+        pending_bytes=schedule.pending_bytes + len(entry.stored),
+        by_owner={**schedule.by_owner, entry.owner: owned},
+        holdings=holdings,
     )
-    return schedule._replace(by_id=by_id, pending=pending, pending_bytes=size_bytes)

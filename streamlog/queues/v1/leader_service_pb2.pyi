@@ -9,18 +9,20 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CallRequest(_message.Message):
-    __slots__ = ("id", "method", "topic_id", "partition", "request")
+    __slots__ = ("id", "method", "topic_id", "partition", "request", "owner")
     ID_FIELD_NUMBER: _ClassVar[int]
     METHOD_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     id: int
     method: str
     topic_id: int
     partition: int
     request: bytes
-    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., request: _Optional[bytes] = ...) -> None: ...
+    owner: _owner_pb2.Owner
+    def __init__(self, id: _Optional[int] = ..., method: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., request: _Optional[bytes] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ...) -> None: ...
 
 class CallResponse(_message.Message):
     __slots__ = ("id", "response", "error")

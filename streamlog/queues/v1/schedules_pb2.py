@@ -22,26 +22,27 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from streamlog.queues.v1 import owner_pb2 as streamlog_dot_queues_dot_v1_dot_owner__pb2
 from streamlog.queues.v1 import queues_pb2 as streamlog_dot_queues_dot_v1_dot_queues__pb2
 from streamlog.v1 import record_pb2 as streamlog_dot_v1_dot_record__pb2
 from streamlog.v1 import schedule_service_pb2 as streamlog_dot_v1_dot_schedule__service__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#streamlog/queues/v1/schedules.proto\x12\x13streamlog.queues.v1\x1a streamlog/queues/v1/queues.proto\x1a\x19streamlog/v1/record.proto\x1a#streamlog/v1/schedule_service.proto\"\xa5\x01\n\rScheduleEntry\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12*\n\x05state\x18\x04 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState\x12\x13\n\x0b\x66ingerprint\x18\x05 \x01(\x07\x12$\n\x06record\x18\x06 \x01(\x0b\x32\x14.streamlog.v1.Record\"b\n\rScheduleRound\x12+\n\x06outbox\x18\x01 \x01(\x0b\x32\x1b.streamlog.queues.v1.Outbox\x12\x17\n\x0fpartition_count\x18\x02 \x01(\r\x12\x0b\n\x03ids\x18\x03 \x03(\t\"\x83\x02\n\x0eScheduleChange\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12\x33\n\x05\x61\x64\x64\x65\x64\x18\x03 \x01(\x0b\x32\".streamlog.queues.v1.ScheduleEntryH\x00\x12\x0f\n\x05moved\x18\x04 \x01(\tH\x00\x12\x13\n\tcancelled\x18\x05 \x01(\tH\x00\x12\x33\n\x05\x62\x65gan\x18\x06 \x01(\x0b\x32\".streamlog.queues.v1.ScheduleRoundH\x00\x12\x0e\n\x04sent\x18\x07 \x01(\x08H\x00\x12\x13\n\tforgotten\x18\x08 \x01(\rH\x00\x12\x11\n\x07\x64ropped\x18\t \x01(\x08H\x00\x42\x06\n\x04kind\"f\n\x0eStoredSchedule\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x31\n\x05round\x18\x02 \x01(\x0b\x32\".streamlog.queues.v1.ScheduleRound\x12\x0f\n\x07\x65ntries\x18\x03 \x03(\x0c\"K\n\x11SchedulesSnapshot\x12\x36\n\tschedules\x18\x01 \x03(\x0b\x32#.streamlog.queues.v1.StoredScheduleb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#streamlog/queues/v1/schedules.proto\x12\x13streamlog.queues.v1\x1a\x1fstreamlog/queues/v1/owner.proto\x1a streamlog/queues/v1/queues.proto\x1a\x19streamlog/v1/record.proto\x1a#streamlog/v1/schedule_service.proto\"\xd0\x01\n\rScheduleEntry\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12*\n\x05state\x18\x04 \x01(\x0e\x32\x1b.streamlog.v1.ScheduleState\x12\x13\n\x0b\x66ingerprint\x18\x05 \x01(\x07\x12$\n\x06record\x18\x06 \x01(\x0b\x32\x14.streamlog.v1.Record\x12)\n\x05owner\x18\x07 \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\"b\n\rScheduleRound\x12+\n\x06outbox\x18\x01 \x01(\x0b\x32\x1b.streamlog.queues.v1.Outbox\x12\x17\n\x0fpartition_count\x18\x02 \x01(\r\x12\x0b\n\x03ids\x18\x03 \x03(\t\"\x83\x02\n\x0eScheduleChange\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x0f\n\x07time_ms\x18\x02 \x01(\x03\x12\x33\n\x05\x61\x64\x64\x65\x64\x18\x03 \x01(\x0b\x32\".streamlog.queues.v1.ScheduleEntryH\x00\x12\x0f\n\x05moved\x18\x04 \x01(\tH\x00\x12\x13\n\tcancelled\x18\x05 \x01(\tH\x00\x12\x33\n\x05\x62\x65gan\x18\x06 \x01(\x0b\x32\".streamlog.queues.v1.ScheduleRoundH\x00\x12\x0e\n\x04sent\x18\x07 \x01(\x08H\x00\x12\x13\n\tforgotten\x18\x08 \x01(\rH\x00\x12\x11\n\x07\x64ropped\x18\t \x01(\x08H\x00\x42\x06\n\x04kind\"f\n\x0eStoredSchedule\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x31\n\x05round\x18\x02 \x01(\x0b\x32\".streamlog.queues.v1.ScheduleRound\x12\x0f\n\x07\x65ntries\x18\x03 \x03(\x0c\"K\n\x11SchedulesSnapshot\x12\x36\n\tschedules\x18\x01 \x03(\x0b\x32#.streamlog.queues.v1.StoredScheduleb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamlog.queues.v1.schedules_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_SCHEDULEENTRY']._serialized_start=159
-  _globals['_SCHEDULEENTRY']._serialized_end=324
-  _globals['_SCHEDULEROUND']._serialized_start=326
-  _globals['_SCHEDULEROUND']._serialized_end=424
-  _globals['_SCHEDULECHANGE']._serialized_start=427
-  _globals['_SCHEDULECHANGE']._serialized_end=686
-  _globals['_STOREDSCHEDULE']._serialized_start=688
-  _globals['_STOREDSCHEDULE']._serialized_end=790
-  _globals['_SCHEDULESSNAPSHOT']._serialized_start=792
-  _globals['_SCHEDULESSNAPSHOT']._serialized_end=867
+  _globals['_SCHEDULEENTRY']._serialized_start=192
+  _globals['_SCHEDULEENTRY']._serialized_end=400
+  _globals['_SCHEDULEROUND']._serialized_start=402
+  _globals['_SCHEDULEROUND']._serialized_end=500
+  _globals['_SCHEDULECHANGE']._serialized_start=503
+  _globals['_SCHEDULECHANGE']._serialized_end=762
+  _globals['_STOREDSCHEDULE']._serialized_start=764
+  _globals['_STOREDSCHEDULE']._serialized_end=866
+  _globals['_SCHEDULESSNAPSHOT']._serialized_start=868
+  _globals['_SCHEDULESSNAPSHOT']._serialized_end=943
 # @@protoc_insertion_point(module_scope)

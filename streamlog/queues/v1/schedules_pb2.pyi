@@ -1,3 +1,4 @@
+from streamlog.queues.v1 import owner_pb2 as _owner_pb2
 from streamlog.queues.v1 import queues_pb2 as _queues_pb2
 from streamlog.v1 import record_pb2 as _record_pb2
 from streamlog.v1 import schedule_service_pb2 as _schedule_service_pb2
@@ -9,20 +10,22 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ScheduleEntry(_message.Message):
-    __slots__ = ("id", "time_ms", "sequence", "state", "fingerprint", "record")
+    __slots__ = ("id", "time_ms", "sequence", "state", "fingerprint", "record", "owner")
     ID_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     id: str
     time_ms: int
     sequence: int
     state: _schedule_service_pb2.ScheduleState
     fingerprint: int
     record: _record_pb2.Record
-    def __init__(self, id: _Optional[str] = ..., time_ms: _Optional[int] = ..., sequence: _Optional[int] = ..., state: _Optional[_Union[_schedule_service_pb2.ScheduleState, str]] = ..., fingerprint: _Optional[int] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ...) -> None: ...
+    owner: _owner_pb2.Owner
+    def __init__(self, id: _Optional[str] = ..., time_ms: _Optional[int] = ..., sequence: _Optional[int] = ..., state: _Optional[_Union[_schedule_service_pb2.ScheduleState, str]] = ..., fingerprint: _Optional[int] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ...) -> None: ...
 
 class ScheduleRound(_message.Message):
     __slots__ = ("outbox", "partition_count", "ids")

@@ -1,0 +1,75 @@
+"""Finds the due messages that are held because their owner may not write to the topic.
+
+A hold is not stored. It follows from the owner and the current ACLs, so it survives a failover, and
+it ends as soon as the permission returns.
+"""
+
+from __future__ import annotations
+
+import logging
+from math import inf
+from typing import Final, NamedTuple
+
+from streamlog.cluster.metadata.state import Topic
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import Operation, ResourceType
+from streamlog.queues.owners import lacking
+from streamlog.queues.schedule.state import Schedule
+from streamlog.queues.v1.owner_pb2 import Owner
+
+REASONS_SHOWN_MAX: Final = 5
+
+_LOG = logging.getLogger(__name__)
+
+
+class Due(NamedTuple):
+    """The owners who have due messages. An owner is given as in `Entry.owner`."""
+
+    allowed: list[bytes]
+    held: dict[bytes, str]
+    """The reason for each owner whose messages are held."""
+    next_ms: float
+    """When the first message of any other owner is due, or infinity."""
+
+    def problem(self) -> str:
+        """Return the reasons of the holds as one sentence, or "" if nothing is held."""
+        reasons = sorted(dict.fromkeys(self.held.values()))
+        if (more := len(reasons) - REASONS_SHOWN_MAX) > 0:
+            reasons[REASONS_SHOWN_MAX:] = [f"{more:,} more owners lack the permission"]
+        return f"messages are held because {', and '.join(reasons)}" if reasons else ""
+
+
+def held_reason(view: ClusterView, topic: Topic, owner: bytes) -> str:
+    """Return why the owner's messages may not be stored now, or "" if they may."""
+    return lacking(view, Owner.FromString(owner), Operation.WRITE, ResourceType.TOPIC, topic.name)
+
+
+def find_due(view: ClusterView, topic: Topic, schedule: Schedule, now_ms: int) -> Due:
+    """Check the permission of each owner who has a due message."""
+    next_ms = next((each.time_ms for each in schedule.pending), inf)
+    if next_ms >= now_ms:
+        return Due([], {}, next_ms)
+    allowed, held, next_ms = [], {}, inf
+    for owner, owned in schedule.by_owner.items():
+        if (due_ms := next(iter(owned)).time_ms) >= now_ms:
+            next_ms = min(next_ms, due_ms)
+        elif reason := held_reason(view, topic, owner):
+            held[owner] = reason
+        else:
+            allowed.append(owner)
+    return Due(allowed, held, next_ms)
+
+
+def log_changes(topic: Topic, before: dict[bytes, str], due: Due) -> None:
+    """Log each hold that has begun or was lifted since `before`, an earlier `Due.held`."""
+    for owner, reason in due.held.items():
+        if before.get(owner) != reason:
+            user = Owner.FromString(owner).user
+            _LOG.warning(
+                "scheduled_messages_held",
+                extra={"topic": topic.name, "owner": user, "reason": reason},
+            )
+    for owner in due.allowed:
+        if owner in before:
+            user = Owner.FromString(owner).user
+            _LOG.info("scheduled_messages_released", extra={"topic": topic.name, "owner": user})

@@ -63,6 +63,8 @@ class Join:
     """The member that holds `member.instance_id` has a stream to this coordinator."""
     polls: bool = False
     """It is part of a Poll: the subscription may be empty, and its topics need not exist."""
+    user: str = ""
+    """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +87,8 @@ class Poll:
     """See Poller; with epoch 0."""
     holder_connected: bool = False
     """See Join."""
+    user: str = ""
+    """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +157,8 @@ class StoreOffsets:
     offsets: tuple[OffsetToCommit, ...]
     catalog: TopicCatalog
     now_ms: int
+    user: str = ""
+    """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +214,8 @@ class ClassicJoin:
     """Its member id was never used; else the group must know it."""
     reason: str = ""
     """For people."""
+    user: str = ""
+    """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)

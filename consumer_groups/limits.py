@@ -49,3 +49,19 @@ PATTERN_CACHE_MAX: Final = 1_000
 """Sets of states that a matcher remembers."""
 OFFSET_RETENTION_MS: Final = 7 * 24 * 3_600 * 1_000
 """Default time that the committed offsets of an empty group are kept."""
+
+
+def room(limit: int, used: int, held: int) -> int:
+    """Return how much more of a coordinator's limit a user may take, who holds `held` of `used`.
+
+    Users who hold little may use a reserve above the limit. This is the rule of the node's other
+    shared limits (docs/sharing.md). It is repeated here because this package imports no other.
+    """
+    return max(0, limit - used, (limit + limit // 4 - used - held) // 2)
+
+
+def explain_share(user: str, held: int) -> str:
+    """Return a clause to append to the message of a refusal. It is empty without a user."""
+    if not user:
+        return ""
+    return f" (the groups of {user} hold {held}, and the reserve is kept for users who hold less)"

@@ -58,6 +58,8 @@ class GroupCreated:
     at_ms: int
     younger_from: PartitionSerial = NO_SERIAL
     """See Group. Of a group that is there, and does not know it, the record says only this."""
+    creator: str = ""
+    """See Group."""
 
 
 @dataclass(frozen=True, slots=True)

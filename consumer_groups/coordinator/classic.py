@@ -68,7 +68,7 @@ def join(state: CoordinatorState, command: ClassicJoin) -> tuple[list[Record], C
     """See ClassicJoin. Raises as `check_join`, `check_bytes` and `resolve`."""
     name, info, now_ms = command.group, command.member, command.now_ms
     known = check_join(state, command)
-    draft = Draft.of_any(state, name, now_ms, command.catalog)
+    draft = Draft.of_any(state, name, now_ms, command.catalog, command.user)
     phase, cause = classic_phase(draft.group), _cause(draft.group, command, known)
     if known is None:
         place = Epoch(draft.group.epoch + (phase is not ClassicPhase.JOINING))

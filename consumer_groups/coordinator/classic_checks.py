@@ -19,6 +19,7 @@ from consumer_groups.limits import (
     CLASSIC_BYTES_PER_GROUP_MAX,
     NAME_CHARACTERS_MAX,
     PROTOCOLS_PER_MEMBER_MAX,
+    room,
 )
 from consumer_groups.types import NO_EPOCH, NOBODY, ClassicCaller
 
@@ -82,13 +83,15 @@ def common_protocols(members: Iterable[Member]) -> list[str]:
 def check_bytes(state: CoordinatorState, group: Group) -> None:
     """Of the group as a decision leaves it. Raises GROUP_FULL."""
     before, size = state.groups.get(group.name), group.classic_bytes
-    of_others = state.classic_bytes - (before.classic_bytes if before else 0)
-    if size > (room := min(CLASSIC_BYTES_PER_GROUP_MAX, CLASSIC_BYTES_MAX - of_others)):
+    held = state.held_by(group.creator).classic_bytes
+    free = room(CLASSIC_BYTES_MAX, state.classic_bytes, held)
+    most = min(CLASSIC_BYTES_PER_GROUP_MAX, (before.classic_bytes if before else 0) + free)
+    if size > most:
         raise GroupError(
             Reason.GROUP_FULL,
             f"group {group.name} would have {size} bytes of metadata and assignments, and its"
-            f" coordinator has room for {room}: use fewer members, topics or assignors",
-            {"value": str(size), "maximum": str(room)},
+            f" coordinator has room for {most}: use fewer members, topics or assignors",
+            {"value": str(size), "maximum": str(most)},
         )
 
 

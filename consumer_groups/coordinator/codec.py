@@ -11,7 +11,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from consumer_groups.coordinator.state import CoordinatorState, Group, Groups
+from consumer_groups.coordinator.state import CoordinatorState, Group, Groups, Holding
 from consumer_groups.records import Record
 from consumer_groups.types import Epoch
 from consumer_groups.v1 import coordinator_pb2 as pb
@@ -74,11 +74,18 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
         groups = [_with_owners(group_from_proto(group)) for group in message.groups]
     except ValueError as error:
         raise UnreadableGroups(f"a snapshot of groups is not understood: {error}") from error
+    holdings: dict[str, Holding] = {}
+    for group in groups:
+        count, commits, size = holdings.get(group.creator, Holding())
+        holdings[group.creator] = Holding(
+            count + 1, commits + group.commit_count, size + group.classic_bytes
+        )
     return CoordinatorState(
         Groups.of(groups),
         Epoch(message.epoch_floor),
-        sum(group.commit_count for group in groups),
-        sum(group.classic_bytes for group in groups),
+        sum(each.commit_count for each in holdings.values()),
+        sum(each.classic_bytes for each in holdings.values()),
+        holdings,
     )
 
 

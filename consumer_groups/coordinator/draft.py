@@ -21,6 +21,8 @@ from consumer_groups.limits import (
     GROUPS_MAX,
     MEMBER_ID_CHARACTERS_MAX,
     NAME_CHARACTERS_MAX,
+    explain_share,
+    room,
 )
 from consumer_groups.records import (
     Cause,
@@ -71,20 +73,21 @@ class Draft:
 
     @classmethod
     def of_any(
-        cls, state: CoordinatorState, name: GroupName, now_ms: int, catalog: TopicCatalog
+        cls, state: CoordinatorState, name: GroupName, now_ms: int, catalog: TopicCatalog, user: str
     ) -> Draft:
-        """Makes the group when it is not there. Raises TOO_MANY_GROUPS."""
+        """Creates the group for this user when it is not there. Raises TOO_MANY_GROUPS."""
         group = state.groups.get(name)
         if group is not None:
             return cls(group)
-        if len(state.groups) >= GROUPS_MAX:
+        held = state.held_by(user).groups
+        if not room(GROUPS_MAX, len(state.groups), held):
             raise GroupError(
                 Reason.TOO_MANY_GROUPS,
                 f"group {name} would be one too many: this coordinator has {len(state.groups)} of"
-                f" at most {GROUPS_MAX}",
+                f" at most {GROUPS_MAX}{explain_share(user, held)}",
                 {"groups": str(len(state.groups)), "maximum": str(GROUPS_MAX)},
             )
-        record = GroupCreated(name, state.epoch_floor, now_ms, catalog.next_serial)
+        record = GroupCreated(name, state.epoch_floor, now_ms, catalog.next_serial, user)
         draft = cls(created(record))
         draft.records.append(record)
         return draft

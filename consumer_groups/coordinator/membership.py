@@ -59,7 +59,7 @@ def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
     if known is not None:
         check_epoch(command.group, known, command.member_epoch)
         return _resume(state, command, known)
-    draft = Draft.of_any(state, command.group, command.now_ms, command.catalog)
+    draft = Draft.of_any(state, command.group, command.now_ms, command.catalog, command.user)
     replaced = _replaced(draft, command)
     _enter(draft, command, replaced)
     assignment = assignment_of(draft.group, member_id)

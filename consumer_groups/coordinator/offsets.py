@@ -27,7 +27,7 @@ from consumer_groups.coordinator.draft import Draft, check_epoch, known_group, k
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
 from consumer_groups.coordinator.topics import check_catalog, take_catalog
 from consumer_groups.errors import GroupError, Reason
-from consumer_groups.limits import COMMITS_MAX
+from consumer_groups.limits import COMMITS_MAX, explain_share, room
 from consumer_groups.records import (
     Cause,
     Forgotten,
@@ -115,7 +115,7 @@ def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record],
     INVALID_GROUP_NAME, and what `commit` raises for bad offsets."""
     check_group_name(command.group)
     offsets = checked_offsets(command.offsets)
-    draft = Draft.of_any(state, command.group, command.now_ms, command.catalog)
+    draft = Draft.of_any(state, command.group, command.now_ms, command.catalog, command.user)
     _check_empty(draft.group)
     check_catalog(draft.group, command.catalog)
     check_in_catalog([p for p, *_ in offsets], command.catalog)
@@ -232,10 +232,11 @@ def _check_room(state: CoordinatorState, group: Group, offsets: Sequence[OffsetT
     if state.commit_count + len(offsets) <= COMMITS_MAX:
         return
     more = sum(group.commit_of(p) is None for p, *_ in offsets)
-    if state.commit_count + more > COMMITS_MAX:
+    held = state.held_by(group.creator).commit_count
+    if more > (free := room(COMMITS_MAX, state.commit_count, held)):
         raise GroupError(
             Reason.TOO_MANY_COMMITS,
             f"{more} new offsets are too many: this coordinator has {state.commit_count} of at"
-            f" most {COMMITS_MAX}",
-            {"value": str(more), "maximum": str(COMMITS_MAX - state.commit_count)},
+            f" most {COMMITS_MAX}{explain_share(group.creator, held)}",
+            {"value": str(more), "maximum": str(free)},
         )

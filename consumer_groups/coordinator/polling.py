@@ -48,6 +48,7 @@ def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
         command.now_ms,
         holder_connected=command.holder_connected,
         polls=True,
+        user=command.user,
     )
     records, _ = membership.join(state, join)
     state = replay_all(state, records)

@@ -10,7 +10,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
-from consumer_groups.coordinator.state import CoordinatorState, Group, Member, Rebalance
+from consumer_groups.coordinator.state import (
+    CoordinatorState,
+    Group,
+    Holding,
+    Member,
+    Rebalance,
+    with_holding,
+)
 from consumer_groups.limits import RECENT_REBALANCES_MAX
 from consumer_groups.records import (
     AssignmentsSent,
@@ -49,15 +56,18 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
     group = state.groups.get(record.group)
     match record:
         case GroupCreated() if group is None:
-            return replace(state, groups=state.groups.put(created(record)))
+            holdings = with_holding(state.holdings, record.creator, Holding(groups=1))
+            return replace(state, groups=state.groups.put(created(record)), holdings=holdings)
         case GroupDeleted():
             if group is None:
                 return state
+            freed = Holding(-1, -group.commit_count, -group.classic_bytes)
             return CoordinatorState(
                 state.groups.without(record.group),
                 Epoch(max(state.epoch_floor, group.epoch)),
                 state.commit_count - group.commit_count,
                 state.classic_bytes - group.classic_bytes,
+                with_holding(state.holdings, group.creator, freed),
             )
         case _:
             if group is None:
@@ -87,11 +97,19 @@ def _with_commits(
 
 
 def _with_group(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
-    commit_count = state.commit_count + after.commit_count - before.commit_count
-    classic_bytes = state.classic_bytes
+    more_commits, more_bytes = after.commit_count - before.commit_count, 0
     if after.members is not before.members:
-        classic_bytes += after.classic_bytes - before.classic_bytes
-    return CoordinatorState(state.groups.put(after), state.epoch_floor, commit_count, classic_bytes)
+        more_bytes = after.classic_bytes - before.classic_bytes
+    holdings = state.holdings
+    if more_commits or more_bytes:
+        holdings = with_holding(holdings, after.creator, Holding(0, more_commits, more_bytes))
+    return CoordinatorState(
+        state.groups.put(after),
+        state.epoch_floor,
+        state.commit_count + more_commits,
+        state.classic_bytes + more_bytes,
+        holdings,
+    )
 
 
 def created(record: GroupCreated) -> Group:
@@ -102,6 +120,7 @@ def created(record: GroupCreated) -> Group:
         record.epoch,
         empty_since_ms=record.at_ms,
         younger_from=record.younger_from,
+        creator=record.creator,
     )
 
 

@@ -19,7 +19,8 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import Final
+from operator import add
+from typing import Final, NamedTuple
 
 from consumer_groups.records import Cause
 from consumer_groups.types import (
@@ -122,6 +123,9 @@ class Group:
     """Of a classic group; it stays one until another kind of member joins. Empty: it is none."""
     leader: MemberId = NOBODY
     """Of a classic generation; nobody while members are joining."""
+    creator: str = ""
+    """The user whose call created the group. The group counts against that user's share of the
+    coordinator's limits. It is empty without a login, and for groups of an older release."""
 
     @property
     def classic_bytes(self) -> int:
@@ -198,6 +202,23 @@ def _bucket(name: GroupName) -> int:
     return zlib.crc32(name.encode()) % BUCKETS
 
 
+class Holding(NamedTuple):
+    """How much of a coordinator's limits the groups of one creator take."""
+
+    groups: int = 0
+    commit_count: int = 0
+    classic_bytes: int = 0
+
+
+def with_holding(holdings: Mapping[str, Holding], user: str, more: Holding) -> dict[str, Holding]:
+    """Return a copy in which the user holds `more` in addition. Its numbers may be negative."""
+    after = dict(holdings)
+    holding = Holding(*map(add, after.pop(user, Holding()), more))
+    if holding.groups:
+        after[user] = holding
+    return after
+
+
 @dataclass(frozen=True, slots=True)
 class CoordinatorState:
     """Everything."""
@@ -210,3 +231,9 @@ class CoordinatorState:
     """Committed offsets of all groups."""
     classic_bytes: int = 0
     """Of all groups."""
+    holdings: Mapping[str, Holding] = field(default_factory=dict)
+    """By the creators of the groups."""
+
+    def held_by(self, user: str) -> Holding:
+        """Return what the groups that this user created take."""
+        return self.holdings.get(user, Holding())

@@ -139,7 +139,11 @@ def generation_began_to_proto(
 def group_created_from_proto(message: pb.GroupCreated, group: GroupName) -> GroupCreated:
     """The inverse."""
     return GroupCreated(
-        group, Epoch(message.epoch), message.at_ms, PartitionSerial(message.younger_from)
+        group,
+        Epoch(message.epoch),
+        message.at_ms,
+        PartitionSerial(message.younger_from),
+        message.creator,
     )
 
 
@@ -152,6 +156,7 @@ def group_created_to_proto(
     message.epoch = value.epoch
     message.at_ms = value.at_ms
     message.younger_from = value.younger_from
+    message.creator = value.creator
     return message
 
 
@@ -187,6 +192,7 @@ def group_from_proto(message: pb.GroupSnapshot) -> Group:
         younger_from=PartitionSerial(message.younger_from),
         protocol_type=message.protocol_type,
         leader=MemberId(message.leader),
+        creator=message.creator,
     )
 
 
@@ -214,6 +220,7 @@ def group_to_proto(value: Group, message: pb.GroupSnapshot | None = None) -> pb.
     message.younger_from = value.younger_from
     message.protocol_type = value.protocol_type
     message.leader = value.leader
+    message.creator = value.creator
     return message
 
 

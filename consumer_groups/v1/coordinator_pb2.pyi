@@ -147,14 +147,16 @@ class MemberPolled(_message.Message):
     def __init__(self, member_id: _Optional[str] = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
 
 class GroupCreated(_message.Message):
-    __slots__ = ("epoch", "at_ms", "younger_from")
+    __slots__ = ("epoch", "at_ms", "younger_from", "creator")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     AT_MS_FIELD_NUMBER: _ClassVar[int]
     YOUNGER_FROM_FIELD_NUMBER: _ClassVar[int]
+    CREATOR_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     at_ms: int
     younger_from: int
-    def __init__(self, epoch: _Optional[int] = ..., at_ms: _Optional[int] = ..., younger_from: _Optional[int] = ...) -> None: ...
+    creator: str
+    def __init__(self, epoch: _Optional[int] = ..., at_ms: _Optional[int] = ..., younger_from: _Optional[int] = ..., creator: _Optional[str] = ...) -> None: ...
 
 class MemberJoined(_message.Message):
     __slots__ = ("member", "joined_epoch", "joined_at_ms", "replaces")
@@ -375,7 +377,7 @@ class MemberSnapshot(_message.Message):
     def __init__(self, info: _Optional[_Union[MemberInfo, _Mapping]] = ..., joined_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., target: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., owned: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., protocols: _Optional[_Iterable[str]] = ..., metadata: _Optional[_Iterable[bytes]] = ..., assignment: _Optional[bytes] = ..., assigned: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., awaited: bool = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
 
 class GroupSnapshot(_message.Message):
-    __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from", "protocol_type", "leader")
+    __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from", "protocol_type", "leader", "creator")
     NAME_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     TARGET_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -390,6 +392,7 @@ class GroupSnapshot(_message.Message):
     YOUNGER_FROM_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
+    CREATOR_FIELD_NUMBER: _ClassVar[int]
     name: str
     epoch: int
     target_epoch: int
@@ -404,7 +407,8 @@ class GroupSnapshot(_message.Message):
     younger_from: int
     protocol_type: str
     leader: str
-    def __init__(self, name: _Optional[str] = ..., epoch: _Optional[int] = ..., target_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., catalog_version: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternMatches, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberSnapshot, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., rebalances: _Optional[_Iterable[_Union[EpochBumped, _Mapping]]] = ..., empty_since_ms: _Optional[int] = ..., younger_from: _Optional[int] = ..., protocol_type: _Optional[str] = ..., leader: _Optional[str] = ...) -> None: ...
+    creator: str
+    def __init__(self, name: _Optional[str] = ..., epoch: _Optional[int] = ..., target_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., catalog_version: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternMatches, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberSnapshot, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., rebalances: _Optional[_Iterable[_Union[EpochBumped, _Mapping]]] = ..., empty_since_ms: _Optional[int] = ..., younger_from: _Optional[int] = ..., protocol_type: _Optional[str] = ..., leader: _Optional[str] = ..., creator: _Optional[str] = ...) -> None: ...
 
 class CoordinatorSnapshot(_message.Message):
     __slots__ = ("format_version", "epoch_floor", "groups")

@@ -8,6 +8,7 @@ from typing import Self
 
 from replication.ports import Call, Permit
 from streamlog.model.settings.address import CLIENTS
+from streamlog.model.shares import ANONYMOUS
 
 
 class ByListener:
@@ -15,6 +16,7 @@ class ByListener:
 
     listener = CLIENTS
     permit = Permit()
+    user = ANONYMOUS
 
     def at(self, listener: str) -> Self:
         """The same service, for those who call by this listener."""
@@ -25,7 +27,7 @@ class ByListener:
         return other
 
     def for_call(self, call: Call) -> Self:
-        """The same service, for the listener and with the permit of this call."""
+        """The same service, with the listener, the permit and the user of this call."""
         other = copy(self)
-        other.listener, other.permit = call.listener, call.permit
+        other.listener, other.permit, other.user = call.listener, call.permit, call.principal.user
         return other

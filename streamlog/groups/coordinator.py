@@ -77,10 +77,15 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
     # Members.
 
-    async def join(self, name: GroupName, info: MemberInfo, epoch: Epoch) -> MemberSession:
-        """A member joins, or comes back, with a new stream; its assignment is due on it."""
+    async def join(
+        self, name: GroupName, info: MemberInfo, epoch: Epoch, user: str = ""
+    ) -> MemberSession:
+        """A member joins, or comes back, with a new stream; its assignment is due on it.
+
+        If the group is new, `user` becomes its creator.
+        """
         lead = self.leading()
-        await self._join(lead, name, info, epoch)
+        await self._join(lead, name, info, epoch, user)
         if self._lead is not lead:
             raise self.not_leader()
         return lead.connect(name, info.member_id)
@@ -92,11 +97,15 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         await self._join(lead, session.group, info, epoch)
         session.tell_assignment()
 
-    async def _join(self, lead: Leading, name: GroupName, info: MemberInfo, epoch: Epoch) -> None:
+    async def _join(
+        self, lead: Leading, name: GroupName, info: MemberInfo, epoch: Epoch, user: str = ""
+    ) -> None:
         catalog = self._catalogs.current()
         with lead.joining(name, info) as held:
             now_ms = self._clock.wall_ms()
-            await self._execute(Join(name, info, catalog, now_ms, epoch, holder_connected=held))
+            await self._execute(
+                Join(name, info, catalog, now_ms, epoch, holder_connected=held, user=user)
+            )
         self.refresh_if_changed(name, catalog)
 
     async def poll(self, command: Poll) -> Polled:
@@ -168,10 +177,13 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
     # Everybody else.
 
-    async def store(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> None:
-        """Commit without being a member."""
+    async def store(
+        self, name: GroupName, offsets: Sequence[OffsetToCommit], user: str = ""
+    ) -> None:
+        """Commit without being a member. If the group is new, `user` becomes its creator."""
         catalog = self._catalogs.current()
-        await self._execute(StoreOffsets(name, tuple(offsets), catalog, self._clock.wall_ms()))
+        now_ms = self._clock.wall_ms()
+        await self._execute(StoreOffsets(name, tuple(offsets), catalog, now_ms, user))
         self.refresh_if_changed(name, catalog)
 
     async def reset(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:

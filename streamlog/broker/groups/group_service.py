@@ -85,7 +85,7 @@ class GroupService(ByListener):
     async def commit_offsets(self, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
         """Committed when it returns."""
         name, offsets = GroupName(request.group), offsets_of(request.offsets)
-        await self._coordinators.call(name, lambda at: at.store(name, offsets))
+        await self._coordinators.call(name, lambda at: at.store(name, offsets, self.user))
         return pb.CommitOffsetsResponse()
 
     async def fetch_offsets(self, request: pb.FetchOffsetsRequest) -> pb.FetchOffsetsResponse:

@@ -5,7 +5,7 @@ know. A refusal of what the member asked for is an answer; what ends its part in
 was removed, another stream took its place, the coordinator moved) ends the stream with a status.
 
 Invariants:
-- At most STREAMS_MAX streams are open, those that have yet to join included.
+- Open streams, including those that have yet to join, count against STREAMS_MAX.
 - A member that does not take what it is sent for SEND_TIMEOUT_MS is cut off; then its session timer
   decides, as after every end of a stream without `leave`.
 """
@@ -32,11 +32,12 @@ from streamlog.broker.groups.group_codec import (
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.shares import Shares
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1.error_pb2 import Error
 
 STREAMS_MAX: Final = 10_000
-"""Of a node."""
+"""The limit of a node, which is divided among its users."""
 JOIN_TIMEOUT_MS: Final = 30_000
 """A stream that has not sent `join` by then is ended."""
 SEND_TIMEOUT_MS: Final = 30_000
@@ -51,26 +52,28 @@ class MembershipService:
         self, coordinators: CoordinatorRouting[GroupCoordinator], counters: BrokerCounters
     ) -> None:
         self._coordinators, self._counters = coordinators, counters
-        self._streams = 0
+        self._streams = Shares(STREAMS_MAX)
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until either side ends it."""
-        if self._streams >= STREAMS_MAX:
+        streams, user = self._streams, stream.call.principal.user
+        if not streams.fits(user):
             raise to_call_failed(
                 StreamlogError(
                     Reason.OVERLOADED,
-                    f"this node serves {self._streams} of at most {STREAMS_MAX} members",
+                    f"this node serves {streams.used} of at most {STREAMS_MAX} members"
+                    + streams.explain(user),
                     retry_after_ms=1_000,
                 )
             )
-        self._streams += 1
+        streams.take(user)
         try:
             await self._serve(stream)
         except StreamlogError as error:
             self._counters.refuse(CALL, error.reason.name)
             raise to_call_failed(error) from error
         finally:
-            self._streams -= 1
+            streams.give(user)
 
     async def _serve(self, stream: ServerStream) -> None:
         join = await _first_join(stream)
@@ -81,7 +84,7 @@ class MembershipService:
         info = member_info(join, stream.call.peer)
         try:
             session = await found.coordinator.join(
-                GroupName(join.group), info, Epoch(join.member_epoch)
+                GroupName(join.group), info, Epoch(join.member_epoch), stream.call.principal.user
             )
         except Exception as error:
             raise coordinators.explain(found, error) from error

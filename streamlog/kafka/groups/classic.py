@@ -101,6 +101,7 @@ class ClassicMembers:
             self._parts.clock.wall_ms(),
             is_new=not body.member_id or waits.take_pending(name, info.member_id),
             reason=printable(body.reason or ""),
+            user=request.call.principal.user,
         )
         if request.version >= 4 and not body.member_id and not info.instance_id:
             check_join(at.state, command)

@@ -161,8 +161,9 @@ class ConsumerHeartbeats:
         )
         name, epoch = GroupName(body.group_id), Epoch(body.member_epoch)
         owned, now_ms = self._owned(body), parts.clock.wall_ms()
+        user = request.call.principal.user
         polled = await at.poll(
-            Poll(name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch)
+            Poll(name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch, user=user)
         )
         is_known = polled.settled and polled.member_epoch == epoch and owned is None
         return ConsumerGroupHeartbeatResponse(

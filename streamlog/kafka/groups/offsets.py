@@ -75,7 +75,12 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
                 refused[topic.name, number] = ErrorCode.OFFSET_OUT_OF_RANGE
             else:
                 offsets[found] = OffsetToCommit(found, offset, metadata=metadata)
-    code = await _commit(parts, request.body, (*offsets.values(),)) if offsets else ErrorCode.NONE
+    user = request.call.principal.user
+    code = (
+        await _commit(parts, request.body, (*offsets.values(),), user)
+        if offsets
+        else ErrorCode.NONE
+    )
     return _answer(request.body, code, refused)
 
 
@@ -89,7 +94,7 @@ async def _until_loaded(parts: Parts, name: str) -> None:
 
 
 async def _commit(
-    parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...]
+    parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...], user: str
 ) -> ErrorCode:
     caller = caller_of(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
@@ -100,7 +105,7 @@ async def _commit(
     async def work(at: GroupCoordinator) -> None:
         nonlocal is_classic
         if epoch < 0:
-            await at.store(name, offsets)
+            await at.store(name, offsets, user)
         elif (group := at.state.groups.get(name)) and group.protocol_type:
             is_classic = True
             await classic.commit(at, ClassicCommit(caller, offsets, catalog, now_ms))

@@ -21,7 +21,9 @@ class AdminService:
         self._cluster = cluster
         self._metadata = metadata
 
-    async def create_topic(self, request: pb.CreateTopicRequest) -> pb.CreateTopicResponse:
+    async def create_topic(
+        self, call: Call, request: pb.CreateTopicRequest
+    ) -> pb.CreateTopicResponse:
         """Create; committed when it returns."""
         check_not_internal(request.name)
         topic = await self._cluster.create_topic(
@@ -31,6 +33,7 @@ class AdminService:
             overrides=dict(request.config),
             assigned=assignments_of(request.assignments),
             validate_only=request.validate_only,
+            user=call.principal.user,
         )
         return pb.CreateTopicResponse(topic=self._metadata.topic_metadata(topic))
 
@@ -45,7 +48,9 @@ class AdminService:
         )
         return pb.AlterTopicResponse(config=topic.config.overrides())
 
-    async def add_partitions(self, request: pb.AddPartitionsRequest) -> pb.AddPartitionsResponse:
+    async def add_partitions(
+        self, call: Call, request: pb.AddPartitionsRequest
+    ) -> pb.AddPartitionsResponse:
         """Add partitions; committed when it returns."""
         check_not_internal(request.name)
         topic = await self._cluster.add_partitions(
@@ -53,6 +58,7 @@ class AdminService:
             partition_count=request.partition_count,
             assigned=assignments_of(request.assignments),
             validate_only=request.validate_only,
+            user=call.principal.user,
         )
         return pb.AddPartitionsResponse(topic=self._metadata.topic_metadata(topic))
 

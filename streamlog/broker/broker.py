@@ -159,9 +159,9 @@ class Broker:
             Service(
                 name="streamlog.v1.AdminService",
                 unary={
-                    "CreateTopic": self._unary(admin.CreateTopicRequest, self._admin.create_topic),
+                    "CreateTopic": self._called(admin.CreateTopicRequest, self._admin.create_topic),
                     "AlterTopic": self._unary(admin.AlterTopicRequest, self._admin.alter_topic),
-                    "AddPartitions": self._unary(
+                    "AddPartitions": self._called(
                         admin.AddPartitionsRequest, self._admin.add_partitions
                     ),
                     "DeleteTopic": self._unary(admin.DeleteTopicRequest, self._admin.delete_topic),

@@ -91,8 +91,11 @@ class Operations:
         assigned: Sequence[Assignment] = (),
         validate_only: bool = False,
         timeout_ms: float | None = None,
+        user: str = "",
     ) -> Topic:
         """Create a topic; committed when it returns. Zeros stand for the node's defaults.
+
+        The topic and its partitions count against the share of `user`.
 
         Raises StreamlogError: INVALID_TOPIC_NAME, INVALID_PARTITION_COUNT,
         INVALID_REPLICATION_FACTOR, INVALID_CONFIG, TOPIC_EXISTS, METADATA_UNAVAILABLE,
@@ -109,6 +112,7 @@ class Operations:
             self._request_id(),
             validate_only,
             assignments=tuple(assigned),
+            user=user,
         )
         return await self._change_topic(command, timeout_ms)
 
@@ -136,13 +140,17 @@ class Operations:
         assigned: Sequence[Assignment] = (),
         validate_only: bool = False,
         timeout_ms: float | None = None,
+        user: str = "",
     ) -> Topic:
-        """Give a topic `partition_count` partitions in all. Raises as alter_topic."""
+        """Give a topic `partition_count` partitions in all. Raises as alter_topic.
+
+        The new partitions count against the share of `user`.
+        """
         check_topic_name(name)
         if assigned:
             self._check_version("assigning new partitions")
         command = AddPartitions(
-            name, partition_count, validate_only, (), self._request_id(), tuple(assigned)
+            name, partition_count, validate_only, (), self._request_id(), tuple(assigned), user
         )
         return await self._change_topic(command, timeout_ms)
 

@@ -32,6 +32,8 @@ from streamlog.model.errors import Reason, StreamlogError
 
 ENTRIES_MAX: Final = 20_000
 """Of a cluster: each change makes every node index them anew, some 30 ms for so many."""
+EXTRA_DENIALS_MAX: Final = 5_000
+"""Denials that may be added beyond ENTRIES_MAX, so that an administrator can always stop a user."""
 SHOWN_CHARACTERS_MAX: Final = 600
 
 
@@ -51,6 +53,7 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     if command.merge_credentials:
         command = replace(command, put=tuple(_merged(before, each) for each in command.put))
     after = _with(_without(before, command.remove), command)
+    _check_room(before, after)
     if command.caller:
         _check_not_locked_out(after, command)
     change = AccessChanged(
@@ -104,13 +107,36 @@ def _with(entries: Mapping[str, AccessEntry], command: AlterAccess) -> dict[str,
             _check_exists(entries, entry)
         elif entries.get(entry.key, entry) != entry and not command.merge_credentials:
             raise StreamlogError(Reason.USER_EXISTS, f"the {entry} exists")
-    if len(after) > ENTRIES_MAX:
-        raise StreamlogError(
-            Reason.INVALID_REQUEST,
-            f"the cluster would have {len(after)} users, API keys, members of roles, ACLs and"
-            f" quotas; at most {ENTRIES_MAX} are allowed: use roles and prefixes",
-        )
     return after
+
+
+def _check_room(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEntry]) -> None:
+    """Raise INVALID_REQUEST if the change adds entries for which there is no room."""
+    if len(after) <= max(ENTRIES_MAX, len(before)):
+        return
+    added = [entry for key, entry in after.items() if key not in before]
+    if all(isinstance(each, Acl) and each.deny for each in added):
+        most = ENTRIES_MAX + EXTRA_DENIALS_MAX
+        if len(after) <= most or all(map(_shuts_out_a_user, added)):
+            return
+        advice = 'remove some, or deny a user ALL on "*"'
+    else:
+        most, advice = ENTRIES_MAX, "use roles and prefixes; denials can still be added"
+    raise StreamlogError(
+        Reason.INVALID_REQUEST,
+        f"the cluster would have {len(after)} users, API keys, members of roles, ACLs and"
+        f" quotas; at most {most} are allowed: {advice}",
+    )
+
+
+def _shuts_out_a_user(denial: AccessEntry) -> bool:
+    """Return whether it denies a stored user everything on one type of resource.
+
+    These need no limit of their own, because each user can have only one for each type.
+    """
+    user = _user_of(denial)
+    is_total = isinstance(denial, Acl) and (denial.operation, denial.name) == (Operation.ALL, ANY)
+    return is_total and user != ANY and not user.startswith(OIDC)
 
 
 def _user_of(entry: AccessEntry) -> str:

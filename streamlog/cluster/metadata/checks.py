@@ -12,8 +12,8 @@ from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 TOPIC_NAME_CHARACTERS_MAX = 249
 PARTITIONS_PER_TOPIC_MAX = 10_000
 PARTITIONS_MAX = 100_000
-"""Of all topics of a cluster."""
 TOPICS_MAX = 50_000
+"""These two limits apply to the cluster, and are divided among its users."""
 REPLICATION_FACTOR_MAX = 7
 PRODUCER_IDS_PER_BLOCK_MAX = 1_000_000
 PRODUCER_ID_MAX = 2**62
@@ -37,8 +37,8 @@ def check_topic_name(name: str) -> None:
     )
 
 
-def check_partition_count(wanted: int, present: int, everywhere: int) -> None:
-    """`wanted` partitions for a topic that has `present`, in a cluster that has `everywhere`.
+def check_partition_count(wanted: int, present: int) -> None:
+    """`wanted` partitions for a topic that has `present`.
 
     Raises INVALID_PARTITION_COUNT.
     """
@@ -51,14 +51,6 @@ def check_partition_count(wanted: int, present: int, everywhere: int) -> None:
                 "minimum": str(present + 1),
                 "maximum": str(PARTITIONS_PER_TOPIC_MAX),
             },
-        )
-    room = PARTITIONS_MAX - everywhere
-    if wanted - present > room:
-        raise StreamlogError(
-            Reason.INVALID_PARTITION_COUNT,
-            f"{wanted - present} partitions more are too many: the cluster has {everywhere} of at"
-            f" most {PARTITIONS_MAX}",
-            {"value": str(wanted), "minimum": str(present + 1), "maximum": str(present + room)},
         )
 
 

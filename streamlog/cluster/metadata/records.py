@@ -49,6 +49,8 @@ class CreateTopic:
     """They get replicas only when there are too few others."""
     assignments: tuple[Assignment, ...] = ()
     """Of all partitions, in order; empty: they are placed."""
+    user: str = ""
+    """The user whose share of the cluster's limits this counts against. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,8 @@ class AddPartitions:
     avoided_nodes: tuple[NodeId, ...] = ()
     request_id: int = 0
     assignments: tuple[Assignment, ...] = ()
+    user: str = ""
+    """The user whose share of the cluster's limits this counts against. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,6 +285,8 @@ class TopicCreated:
     partitions: tuple[Placed, ...]
     overrides: Overrides
     request_id: int
+    user: str = ""
+    """The user whose share of the cluster's limits this counts against. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,6 +305,8 @@ class PartitionsAdded:
     topic_id: int
     partitions: tuple[Placed, ...]
     request_id: int = 0
+    user: str = ""
+    """The user whose share of the cluster's limits this counts against. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)

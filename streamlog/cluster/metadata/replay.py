@@ -30,6 +30,7 @@ from streamlog.cluster.metadata.records import (
 )
 from streamlog.cluster.metadata.state import (
     RECENT_REQUESTS_MAX,
+    CreatedPartitions,
     MetadataState,
     Node,
     NodeCondition,
@@ -90,13 +91,30 @@ def new_topic(record: TopicCreated, offset: Offset) -> Topic:
         record.overrides,
         1,
         record.request_id,
+        record.user,
+        _with_created((), record.user, len(record.partitions)),
     )
 
 
-def grown_topic(topic: Topic, placed: tuple[Placed, ...], offset: Offset) -> Topic:
-    """The topic with these partitions more."""
+def grown_topic(topic: Topic, placed: tuple[Placed, ...], offset: Offset, user: str) -> Topic:
+    """Return the topic with the partitions that the user has added."""
     more = _partitions(topic.topic_id, placed, len(topic.partitions), offset)
-    return replace(topic, partitions=topic.partitions + more, routing_epoch=topic.routing_epoch + 1)
+    return replace(
+        topic,
+        partitions=topic.partitions + more,
+        routing_epoch=topic.routing_epoch + 1,
+        created_partitions=_with_created(topic.created_partitions, user, len(more)),
+    )
+
+
+def _with_created(
+    before: tuple[CreatedPartitions, ...], user: str, count: int
+) -> tuple[CreatedPartitions, ...]:
+    if not user:
+        return before
+    counts = {each.user: each.partition_count for each in before}
+    counts[user] = counts.get(user, 0) + count
+    return tuple(CreatedPartitions(*each) for each in sorted(counts.items()))
 
 
 def replay(state: MetadataState, record: Record, offset: Offset) -> MetadataState:
@@ -117,7 +135,7 @@ def replay(state: MetadataState, record: Record, offset: Offset) -> MetadataStat
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
-            grown = grown_topic(topic, record.partitions, offset)
+            grown = grown_topic(topic, record.partitions, offset, record.user)
             return _noted(_with_topic(state, grown), record.request_id)
         case TopicDeleted():
             return _noted(_without_topic(state, record.topic_id), record.request_id)

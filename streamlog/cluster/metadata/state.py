@@ -167,6 +167,14 @@ class Partition:
 
 
 @dataclass(frozen=True, slots=True)
+class CreatedPartitions:
+    """How many partitions of a topic one user has created."""
+
+    user: str
+    partition_count: int
+
+
+@dataclass(frozen=True, slots=True)
 class Topic:
     """A topic with its partitions by number."""
 
@@ -180,6 +188,10 @@ class Topic:
     """Counts the changes of the number of partitions, from 1."""
     request_id: int
     """The request that created it, so that its repetition is recognised."""
+    creator: str = ""
+    """The user who created it. Empty without a login, and for topics of an older release."""
+    created_partitions: tuple[CreatedPartitions, ...] = ()
+    """Who created its partitions, sorted by user. Partitions that no user created are left out."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from replication.types import GroupId, Offset
 from replication.v1.membership_mapping import replica_from_proto
-from streamlog.cluster.metadata.state import Partition, Topic
+from streamlog.cluster.metadata.state import CreatedPartitions, Partition, Topic
 from streamlog.cluster.v1 import metadata_pb2 as pb
 from streamlog.model.settings.topic import TopicConfig
 
@@ -23,6 +23,11 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
         overrides,
         message.routing_epoch,
         message.request_id,
+        message.creator,
+        tuple(
+            CreatedPartitions(each.user, each.partition_count)
+            for each in message.created_partitions
+        ),
     )
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from replication.runtime.machine import Decision
 from replication.types import GroupId, NodeId, Offset, Replica, ReplicaId
 from streamlog.cluster.metadata.checks import (
+    PARTITIONS_MAX,
     TOPICS_MAX,
     changed_overrides,
     check_partition_count,
@@ -32,7 +33,9 @@ from streamlog.cluster.metadata.records import (
 from streamlog.cluster.metadata.relocation import candidates, hosts, in_service
 from streamlog.cluster.metadata.replay import grown_topic, new_topic, was_done
 from streamlog.cluster.metadata.state import MetadataState, Topic
+from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import is_internal
 
 _NOWHERE = Offset(0)
 
@@ -62,11 +65,10 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
             {"topic": command.name, "topic_id": str(present.topic_id)},
         )
     _check_not_undone(state, command.name, command.request_id)
-    if len(state.topics) >= TOPICS_MAX:
-        raise StreamlogError(
-            Reason.INVALID_REQUEST, f"the cluster has {TOPICS_MAX} topics, the most allowed"
-        )
-    check_partition_count(command.partition_count, 0, state.partition_count)
+    check_partition_count(command.partition_count, 0)
+    if not is_internal(command.name):  # They are created on first use, and all users need them.
+        _check_room_for_topic(state, command.user)
+        _check_room_for_partitions(state, command.user, command.partition_count, 0)
     _check_nodes(state, command.replication_factor, command.avoided_nodes)
     overrides, _ = changed_overrides((), command.overrides, ())
     record = TopicCreated(
@@ -75,6 +77,7 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
         _place(state, None, command.replication_factor, command),
         overrides,
         command.request_id,
+        command.user,
     )
     topic = new_topic(record, _NOWHERE)
     return Decision(() if command.validate_only else (record,), topic)
@@ -98,14 +101,16 @@ def add_partitions(state: MetadataState, command: AddPartitions) -> Decision[Rec
     if was_done(state, command.request_id):
         return Decision((), topic)
     present = len(topic.partitions)
-    check_partition_count(command.partition_count, present, state.partition_count)
+    check_partition_count(command.partition_count, present)
+    _check_room_for_partitions(state, command.user, command.partition_count, present)
     replication_factor = len(topic.partitions[0].replicas)
     _check_nodes(state, replication_factor, command.avoided_nodes)
     placed = _place(state, topic, replication_factor, command)
-    grown = grown_topic(topic, placed, _NOWHERE)
+    grown = grown_topic(topic, placed, _NOWHERE, command.user)
     if command.validate_only:
         return Decision((), grown)
-    return Decision((PartitionsAdded(topic.topic_id, placed, command.request_id),), grown)
+    record = PartitionsAdded(topic.topic_id, placed, command.request_id, command.user)
+    return Decision((record,), grown)
 
 
 def delete_topic(state: MetadataState, command: DeleteTopic) -> Decision[Record]:
@@ -119,6 +124,32 @@ def delete_topic(state: MetadataState, command: DeleteTopic) -> Decision[Record]
             f"topic {topic.name!r} has the id {topic.topic_id}, not {command.topic_id}",
         )
     return Decision((TopicDeleted(topic.topic_id, command.request_id),), None)
+
+
+def _check_room_for_topic(state: MetadataState, user: str) -> None:
+    """Raise INVALID_REQUEST unless the user may create a topic; see `streamlog.model.shares`."""
+    if (used := len(state.topics)) < TOPICS_MAX:
+        return
+    held = sum(topic.creator == user for topic in state.topics.values()) if user else used
+    if not shares.room(TOPICS_MAX, used, held):
+        why = f"the cluster has {used} topics, and its limit is {TOPICS_MAX}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why + shares.explain(user, held))
+
+
+def _check_room_for_partitions(state: MetadataState, user: str, wanted: int, present: int) -> None:
+    """Raise INVALID_PARTITION_COUNT unless the user may grow a topic to `wanted` partitions."""
+    more, used = wanted - present, state.partition_count
+    if used + more <= PARTITIONS_MAX:
+        return
+    created = (each for topic in state.topics.values() for each in topic.created_partitions)
+    held = sum(each.partition_count for each in created if each.user == user) if user else used
+    if more > (room := shares.room(PARTITIONS_MAX, used, held)):
+        raise StreamlogError(
+            Reason.INVALID_PARTITION_COUNT,
+            f"{more} partitions more are too many: the cluster has {used} of at most"
+            f" {PARTITIONS_MAX}{shares.explain(user, held)}",
+            {"value": str(wanted), "minimum": str(present + 1), "maximum": str(present + room)},
+        )
 
 
 def _check_not_undone(state: MetadataState, name: str, request_id: int) -> None:

@@ -52,6 +52,7 @@ from streamlog.cluster.metadata.records import (
 )
 from streamlog.cluster.metadata.state import (
     BootstrapRecord,
+    CreatedPartitions,
     MetadataState,
     Node,
     NodeCondition,
@@ -100,6 +101,7 @@ def add_partitions_from_proto(message: pb.AddPartitions) -> AddPartitions:
         tuple(map(NodeId, message.avoided_node_ids)),
         message.request_id,
         tuple(map(assignment_from_proto, message.assignments)),
+        message.user,
     )
 
 
@@ -116,6 +118,7 @@ def add_partitions_to_proto(
     message.request_id = value.request_id
     for assignment in value.assignments:
         assignment_to_proto(assignment, message.assignments.add())
+    message.user = value.user
     return message
 
 
@@ -354,6 +357,7 @@ def create_topic_from_proto(message: pb.CreateTopic) -> CreateTopic:
         message.validate_only,
         tuple(map(NodeId, message.avoided_node_ids)),
         tuple(map(assignment_from_proto, message.assignments)),
+        message.user,
     )
 
 
@@ -375,6 +379,23 @@ def create_topic_to_proto(
     message.avoided_node_ids.extend(value.avoided_nodes)
     for assignment in value.assignments:
         assignment_to_proto(assignment, message.assignments.add())
+    message.user = value.user
+    return message
+
+
+def created_partitions_from_proto(message: pb.CreatedPartitions) -> CreatedPartitions:
+    """The inverse."""
+    return CreatedPartitions(message.user, message.partition_count)
+
+
+def created_partitions_to_proto(
+    value: CreatedPartitions, message: pb.CreatedPartitions | None = None
+) -> pb.CreatedPartitions:
+    """Fills the message, or a new one."""
+    if message is None:
+        message = pb.CreatedPartitions()
+    message.user = value.user
+    message.partition_count = value.partition_count
     return message
 
 
@@ -577,7 +598,10 @@ def partition_to_proto(
 def partitions_added_from_proto(message: pb.PartitionsAdded) -> PartitionsAdded:
     """The inverse."""
     return PartitionsAdded(
-        message.topic_id, tuple(map(placed_from_proto, message.partitions)), message.request_id
+        message.topic_id,
+        tuple(map(placed_from_proto, message.partitions)),
+        message.request_id,
+        message.user,
     )
 
 
@@ -591,6 +615,7 @@ def partitions_added_to_proto(
     for placed in value.partitions:
         placed_to_proto(placed, message.partitions.add())
     message.request_id = value.request_id
+    message.user = value.user
     return message
 
 
@@ -1030,6 +1055,7 @@ def topic_created_from_proto(message: pb.TopicCreated) -> TopicCreated:
         tuple(map(placed_from_proto, message.partitions)),
         tuple((item.key, item.value) for item in message.overrides),
         message.request_id,
+        message.user,
     )
 
 
@@ -1048,6 +1074,7 @@ def topic_created_to_proto(
         item.key = first
         item.value = second
     message.request_id = value.request_id
+    message.user = value.user
     return message
 
 
@@ -1081,4 +1108,7 @@ def topic_to_proto(value: Topic, message: pb.TopicSnapshot | None = None) -> pb.
         item.value = second
     message.routing_epoch = value.routing_epoch
     message.request_id = value.request_id
+    message.creator = value.creator
+    for created_partitions in value.created_partitions:
+        created_partitions_to_proto(created_partitions, message.created_partitions.add())
     return message

@@ -104,18 +104,20 @@ class NodeRegistered(_message.Message):
     def __init__(self, node: _Optional[_Union[NodeRegistration, _Mapping]] = ...) -> None: ...
 
 class TopicCreated(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "overrides", "request_id")
+    __slots__ = ("topic_id", "name", "partitions", "overrides", "request_id", "user")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     OVERRIDES_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionPlacement]
     overrides: _containers.RepeatedCompositeFieldContainer[Override]
     request_id: int
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ...) -> None: ...
+    user: str
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., user: _Optional[str] = ...) -> None: ...
 
 class TopicConfigured(_message.Message):
     __slots__ = ("topic_id", "overrides", "request_id")
@@ -128,14 +130,16 @@ class TopicConfigured(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ...) -> None: ...
 
 class PartitionsAdded(_message.Message):
-    __slots__ = ("topic_id", "partitions", "request_id")
+    __slots__ = ("topic_id", "partitions", "request_id", "user")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionPlacement]
     request_id: int
-    def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., request_id: _Optional[int] = ...) -> None: ...
+    user: str
+    def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., request_id: _Optional[int] = ..., user: _Optional[str] = ...) -> None: ...
 
 class TopicDeleted(_message.Message):
     __slots__ = ("topic_id", "request_id")
@@ -252,20 +256,32 @@ class MetadataRecord(_message.Message):
     def __init__(self, node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., topic_created: _Optional[_Union[TopicCreated, _Mapping]] = ..., topic_configured: _Optional[_Union[TopicConfigured, _Mapping]] = ..., partitions_added: _Optional[_Union[PartitionsAdded, _Mapping]] = ..., topic_deleted: _Optional[_Union[TopicDeleted, _Mapping]] = ..., producer_ids_allocated: _Optional[_Union[ProducerIdsAllocated, _Mapping]] = ..., node_condition_set: _Optional[_Union[NodeConditionSet, _Mapping]] = ..., node_removed: _Optional[_Union[NodeRemoved, _Mapping]] = ..., controllers_set: _Optional[_Union[ControllersSet, _Mapping]] = ..., partitions_reassigned: _Optional[_Union[PartitionsReassigned, _Mapping]] = ..., partitions_settled: _Optional[_Union[PartitionsSettled, _Mapping]] = ..., cluster_version_raised: _Optional[_Union[ClusterVersionRaised, _Mapping]] = ..., access_changed: _Optional[_Union[AccessChanged, _Mapping]] = ...) -> None: ...
 
 class TopicSnapshot(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "overrides", "routing_epoch", "request_id")
+    __slots__ = ("topic_id", "name", "partitions", "overrides", "routing_epoch", "request_id", "creator", "created_partitions")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     OVERRIDES_FIELD_NUMBER: _ClassVar[int]
     ROUTING_EPOCH_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    CREATOR_FIELD_NUMBER: _ClassVar[int]
+    CREATED_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionPlacement]
     overrides: _containers.RepeatedCompositeFieldContainer[Override]
     routing_epoch: int
     request_id: int
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., routing_epoch: _Optional[int] = ..., request_id: _Optional[int] = ...) -> None: ...
+    creator: str
+    created_partitions: _containers.RepeatedCompositeFieldContainer[CreatedPartitions]
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., routing_epoch: _Optional[int] = ..., request_id: _Optional[int] = ..., creator: _Optional[str] = ..., created_partitions: _Optional[_Iterable[_Union[CreatedPartitions, _Mapping]]] = ...) -> None: ...
+
+class CreatedPartitions(_message.Message):
+    __slots__ = ("user", "partition_count")
+    USER_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
+    user: str
+    partition_count: int
+    def __init__(self, user: _Optional[str] = ..., partition_count: _Optional[int] = ...) -> None: ...
 
 class MetadataSnapshot(_message.Message):
     __slots__ = ("format_version", "bootstrap_record", "nodes", "topics", "next_topic_id", "next_group_id", "next_producer_id", "next_metadata_replica_id", "recent_request_ids", "controller_node_ids", "removed_node_ids", "members_version", "cluster_version", "access", "decoy_key")
@@ -314,7 +330,7 @@ class RegisterNode(_message.Message):
     def __init__(self, cluster_id_high: _Optional[int] = ..., cluster_id_low: _Optional[int] = ..., node: _Optional[_Union[NodeRegistration, _Mapping]] = ..., lost_metadata_replica_id: _Optional[int] = ...) -> None: ...
 
 class CreateTopic(_message.Message):
-    __slots__ = ("name", "partition_count", "replication_factor", "overrides", "request_id", "validate_only", "avoided_node_ids", "assignments")
+    __slots__ = ("name", "partition_count", "replication_factor", "overrides", "request_id", "validate_only", "avoided_node_ids", "assignments", "user")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
@@ -323,6 +339,7 @@ class CreateTopic(_message.Message):
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     AVOIDED_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     name: str
     partition_count: int
     replication_factor: int
@@ -331,7 +348,8 @@ class CreateTopic(_message.Message):
     validate_only: bool
     avoided_node_ids: _containers.RepeatedScalarFieldContainer[int]
     assignments: _containers.RepeatedCompositeFieldContainer[Assignment]
-    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ...) -> None: ...
+    user: str
+    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ..., user: _Optional[str] = ...) -> None: ...
 
 class AlterTopic(_message.Message):
     __slots__ = ("name", "set", "unset", "validate_only", "request_id")
@@ -348,20 +366,22 @@ class AlterTopic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., set: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ..., request_id: _Optional[int] = ...) -> None: ...
 
 class AddPartitions(_message.Message):
-    __slots__ = ("name", "partition_count", "validate_only", "avoided_node_ids", "request_id", "assignments")
+    __slots__ = ("name", "partition_count", "validate_only", "avoided_node_ids", "request_id", "assignments", "user")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     AVOIDED_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENTS_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     name: str
     partition_count: int
     validate_only: bool
     avoided_node_ids: _containers.RepeatedScalarFieldContainer[int]
     request_id: int
     assignments: _containers.RepeatedCompositeFieldContainer[Assignment]
-    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[int] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ...) -> None: ...
+    user: str
+    def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[int] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ..., user: _Optional[str] = ...) -> None: ...
 
 class DeleteTopic(_message.Message):
     __slots__ = ("name", "request_id", "topic_id")

@@ -278,6 +278,13 @@ class FramedStream(ServerStream, Protocol):
         """Length and first `count` bytes of the next message, before the rest is read."""
         ...
 
+    def claim(self, user: str) -> bool:
+        """Count the connection against this user's share of the listener's connections.
+
+        Call it at most once. It returns False if the user has no room, and the handler must end.
+        """
+        ...
+
 
 UnaryHandler = Callable[[Call, bytes], Awaitable[bytes]]
 StreamHandler = Callable[[ServerStream], Awaitable[None]]
@@ -294,10 +301,10 @@ class Service:
     streams: Mapping[str, StreamHandler]
     nodes_only: bool = False
     """Clients do not find it."""
-    admit: Callable[[Call], Awaitable[bool]] | None = None
+    admit: Callable[[Call], Awaitable[str]] | None = None
     """Where callers must log in: a listener for clients asks it before it reads a message of the call.
-    True: the caller is known; False: it is not, and the method is for anybody. Raises CallFailed.
-    It saves memory only: handlers refuse by themselves."""
+    It returns the caller's name, or "" if the method is for anybody, and it raises CallFailed.
+    It only serves the listener's limits: handlers refuse callers by themselves."""
 
 
 class ClientStream(Protocol):

@@ -94,14 +94,13 @@ class AccessControl:
             return True
         return not self._is_required and not has_credentials(call)
 
-    async def _admit(self, service: str, call: Call) -> bool:
+    async def _admit(self, service: str, call: Call) -> str:
         if self._is_exempt(RULES[service][call.method.rpartition("/")[2]], call):
-            return call.principal.kind is PrincipalKind.NODE
+            return str(call.principal) if call.principal.kind is PrincipalKind.NODE else ""
         try:
-            await self._authenticator.identify(call)
+            return (await self._authenticator.identify(call)).user
         except StreamlogError as error:
             raise to_call_failed(error) from None
-        return True
 
     async def _enter(self, rule: Rule, call: Call, size_bytes: int) -> tuple[Call, UserPermit]:
         """The call as its handler gets it. Raises StreamlogError."""

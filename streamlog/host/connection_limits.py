@@ -8,15 +8,19 @@ Where nobody must log in, only the last row holds.
 | anonymous connections hold ANONYMOUS_BYTES_MAX together | the largest of the address with most |
 | one had no successful call for ANONYMOUS_IDLE_S | that one |
 | they are more than half of what the listener may have | the oldest of the address with most |
+| a user has more than its share of what the listener may have | that user's newest |
 | connections per address | its anonymous ones, then its newest |
 
-The last two spare a connection for the time of a handshake, so probes and `PeerEndpoint` get through.
+The last three spare a connection for the time of a handshake, so probes and `PeerEndpoint` get through.
 
 grpcio can neither refuse a connection by its address nor limit a message by its method, and it gathers a
 message before Python sees any of it. So limits are restored after the fact, at a sweep of the sockets,
 and are exceeded by what arrives until then. Sweeps are SWEEP_S apart. While anonymous callers are active
 they come as often as ACTIVE_SHARE allows, down to POLL_S, and at once when the process has grown by
 GROWTH_BYTES. Growth alone would not do: memory that was freed is filled again unseen.
+
+The calls under way are divided among the users, too (`streamlog.model.shares`). A call beyond its user's
+share is refused before its request is read.
 
 Rejected: a proxy in front of gRPC, through which every byte of every client would pass in Python.
 """
@@ -29,11 +33,12 @@ import mmap
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from streamlog.cluster.calls import to_call_failed
 from streamlog.host.accepted_sockets import (
     AcceptedSocket,
     AcceptedSockets,
@@ -41,11 +46,16 @@ from streamlog.host.accepted_sockets import (
     in_slices,
     peer_of,
 )
+from streamlog.host.grpc_options import CALLS_MAX
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
+from streamlog.model.shares import Shares, ceiling, limit_within
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
 CALL_BYTES: Final = 16 << 10
 """What an open call counts as; so anonymous callers keep a tenth of a listener's calls at most."""
+CALLS_WITH_LOGINS_MAX: Final = ceiling(CALLS_MAX) + ANONYMOUS_BYTES_MAX // CALL_BYTES
+"""The calls that a listener must have room for: those of users, and those of anonymous callers."""
 ANONYMOUS_IDLE_S: Final = 60.0
 SWEEP_S: Final = (1.0, 10.0)
 """Least and longest pause; in between, sweeps take a hundredth of the time."""
@@ -66,6 +76,8 @@ class Caller:
     """That are open."""
     called_s: float = 0.0
     succeeded_s: float = 0.0
+    user: str = ""
+    """Who made the first call with valid credentials."""
 
 
 class ConnectionLimits:
@@ -83,6 +95,8 @@ class ConnectionLimits:
         """`logins`: callers must log in. `per_address`: 0 for no limit."""
         self._listener, self._logins = listener, logins
         self._anonymous_max, self._per_address = connections_max // 2, per_address
+        self._user_connections_limit = limit_within(connections_max)
+        self._user_calls = Shares(CALLS_MAX)
         self._spared_s = spared_ms / 1_000
         self._callers: dict[Peer, Caller] = {}
         self._anonymous_calls = 0
@@ -108,6 +122,14 @@ class ConnectionLimits:
         finally:
             caller.anonymous_calls -= 1
             self._anonymous_calls -= 1
+
+    def user_call(self, user: str) -> AbstractContextManager[None]:
+        """Return a context that counts a call of this user. Raises CallFailed if it has no room."""
+        calls = self._user_calls
+        if not calls.fits(user):
+            why = f"{calls.used:,} calls are under way at this listener{calls.explain(user)}"
+            raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
+        return calls.holding(user)
 
     async def enforce(self, sockets: AcceptedSockets) -> None:
         """Until it is cancelled; returns at once where there is no limit."""
@@ -167,6 +189,8 @@ class ConnectionLimits:
         left = {each: left[each] for each in left if each.found_s <= began_s - self._spared_s}
         anonymous = {each: 1 for each, caller in left.items() if not caller.authenticated}
         await close(_heaviest(anonymous, self._anonymous_max), "too many without a login")
+        over_share = _over_share(left, self._user_connections_limit)
+        await close(over_share, "its user has used up its share of open.connections")
         if self._per_address:
             await close(_surplus(left, self._per_address), "over open.connections.per.address")
 
@@ -195,6 +219,20 @@ def _surplus(
     for each in sorted(callers, key=lambda each: not callers[each].authenticated):
         counts[each.peer[0]] += 1
         if counts[each.peer[0]] > per_address:
+            yield each
+
+
+def _over_share(callers: Mapping[AcceptedSocket, Caller], limit: int) -> Iterator[AcceptedSocket]:
+    """Yield the connections for which their user had no room when they came."""
+    if len(callers) <= limit:
+        return
+    shares = Shares(limit)
+    for each in sorted(callers, key=lambda each: each.found_s):
+        if not (user := callers[each].user):
+            continue
+        if shares.fits(user):
+            shares.take(user)
+        else:
             yield each
 
 

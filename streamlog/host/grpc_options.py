@@ -17,7 +17,8 @@ MESSAGE_SLACK_BYTES = 64 << 10
 """On top of the largest message, so that its sender need not count every header byte."""
 STREAMS_PER_CONNECTION_MAX = 1_000
 CALLS_MAX = 10_000
-"""Calls under way on one server; a further one ends with RESOURCE_EXHAUSTED."""
+"""Calls under way on one server; a further one ends with RESOURCE_EXHAUSTED. Where callers must log
+in, it is divided among the users, and the server has room for the reserve above it."""
 CONNECTIONS_MAX = 1_000_000
 """Unless the caller says otherwise, who knows how many descriptors there are."""
 HANDSHAKE_TIMEOUT_MS = 120_000

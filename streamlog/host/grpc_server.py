@@ -34,7 +34,7 @@ from replication.ports import (
     UnaryHandler,
 )
 from streamlog.host.accepted_sockets import AcceptedSockets
-from streamlog.host.connection_limits import ConnectionLimits
+from streamlog.host.connection_limits import CALLS_WITH_LOGINS_MAX, ConnectionLimits
 from streamlog.host.grpc_log import FIRST_CALLS
 from streamlog.host.grpc_options import (
     CALLS_MAX,
@@ -127,11 +127,11 @@ async def listen(
     credentials = None if protocol == GRPC else _credentials(tls, mutual=mutual)
     host, port = split_address(address)
     hosts = await _probe(address, host, port)
+    logins = any(service.admit for service in services)
     server = grpc.aio.server(
         options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
-        maximum_concurrent_rpcs=CALLS_MAX,
+        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if logins else CALLS_MAX,
     )
-    logins = any(service.admit for service in services)
     limits = ConnectionLimits(
         name,
         logins=logins,
@@ -229,12 +229,13 @@ async def _admitted(
     caller = limits.caller(stream.call.peer)
     if not caller.authenticated:
         with limits.anonymous_call(caller):
-            if service.admit is None or not await service.admit(stream.call):
+            if service.admit is None or not (user := await service.admit(stream.call)):
                 return await handler(stream)
-        caller.authenticated = True
-    elif service.admit is not None:
-        await service.admit(stream.call)
-    return await handler(stream)
+        caller.authenticated, caller.user = True, user
+    else:
+        user = (await service.admit(stream.call) if service.admit else "") or caller.user
+    with limits.user_call(user):
+        return await handler(stream)
 
 
 async def answer_of(handler: UnaryHandler, stream: ServerStream) -> bytes:

@@ -30,6 +30,7 @@ from streamlog.host.peer_acceptor import TLS_HANDSHAKE, Acceptor
 from streamlog.host.tls import ListenerTls
 from streamlog.model.settings.address import KAFKA, KAFKA_MTLS, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
+from streamlog.model.shares import Shares, limit_within
 
 READ_AHEAD_BYTES: Final = 64 << 10
 LINGER_S: Final = 5.0
@@ -56,6 +57,7 @@ class KafkaListener(Acceptor):
         self._connections_max = connections_max
         self._per_address_max = config.open_connections_per_address or connections_max
         self._hosts: Counter[str] = Counter()
+        self._users = Shares(limit_within(connections_max))
         self._serving = TaskOwner(lambda error: _LOG.error("defect", exc_info=error))
         self.address = ""
 
@@ -100,6 +102,7 @@ class KafkaListener(Acceptor):
         ((method, handler),) = service.streams.items()
         principal = _certified(transport)
         stream.call = Call(f"/{service.name}/{method}", principal, self._listener.name, peer)
+        stream.users = self._users
         task = self._serving.start(stream.serve(handler), peer)
         assert task is not None  # `close` ends the handshakes first.
         self._hosts[host] += 1
@@ -127,12 +130,15 @@ class _Stream(asyncio.Protocol):
     """`replication.ports.FramedStream`. What is sent to a client that has gone is dropped."""
 
     call: Call
+    users: Shares
+    """The listener's connections, by user."""
 
     def __init__(self) -> None:
         self._buffer, self._wanted = bytearray(), 0
         self._arrived, self._writable = asyncio.Event(), asyncio.Event()
         self._writable.set()
         self._is_paused = False
+        self._user = ""
         self._lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def serve(self, handler: StreamHandler) -> None:
@@ -142,9 +148,19 @@ class _Stream(asyncio.Protocol):
             self._transport.close()
             await asyncio.wait([handling, self._lost], timeout=LINGER_S)
         finally:
+            if self._user:
+                self.users.give(self._user)
             await end(handling)
         if not handling.cancelled():
             handling.result()
+
+    def claim(self, user: str) -> bool:
+        if self._lost.done():  # `serve` may have ended. The last requests may still be handled.
+            return True
+        if self.users.fits(user):
+            self._user = user
+            self.users.take(user)
+        return bool(self._user)
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
         if not await self._has(_LENGTH_BYTES):

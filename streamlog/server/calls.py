@@ -95,7 +95,7 @@ class CallGate:
         finally:
             self._end(counters, began_ms)
 
-    async def _admit(self, admit: Callable[[Call], Awaitable[bool]], call: Call) -> bool:
+    async def _admit(self, admit: Callable[[Call], Awaitable[str]], call: Call) -> str:
         try:
             return await admit(call)
         except Exception as error:

@@ -18,15 +18,16 @@ from streamlog.host.accepted_sockets import AcceptedSockets
 from tests.fakes.patience import PATIENCE_S, until
 
 LOGIN = (("authorization", "Bearer good"),)
+OTHER_LOGIN = (("authorization", "Bearer other"),)
 MIB = bytes(1 << 20)
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 """With empty settings: all that an idle client has sent."""
 
 
-async def admit(call: Call) -> bool:
+async def admit(call: Call) -> str:
     if not call.authorization and call.method.endswith("Private"):
         raise CallFailed(StatusCode.UNAUTHENTICATED, "log in")
-    return bool(call.authorization)
+    return call.authorization.removeprefix("Bearer ")
 
 
 async def tell_peer(call: Call, _: bytes) -> bytes:
@@ -99,6 +100,39 @@ async def test_a_call_is_refused_before_its_request_is_sent(world: World) -> Non
         call: Any = channel.stream_stream("/s/Private")(timeout=PATIENCE_S)
         assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
         await peer(channel, LOGIN)
+
+
+async def test_one_user_cannot_take_all_calls(world: World, monkeypatch) -> None:
+    """Calls count before their request is read, so calls that never send one are covered."""
+    monkeypatch.setattr(connection_limits, "CALLS_MAX", 8)
+    monkeypatch.setattr(grpc_server, "CALLS_MAX", 8)
+    await world.listen()
+    channel = world.channel()
+    calls: list[Any] = [channel.stream_stream("/s/Private")(metadata=LOGIN) for _ in range(9)]
+    await until(lambda: any(each.done() for each in calls))
+    (refused,) = (each for each in calls if each.done())
+    assert "good holds 8" in await refused.details()
+    assert await peer(channel, OTHER_LOGIN)
+    calls.remove(refused)
+    await calls[0].done_writing()
+    await calls[0].code()
+    assert await peer(channel, LOGIN)
+
+
+async def test_one_user_cannot_take_all_connections(world: World, caplog, monkeypatch) -> None:
+    def without_grace(name, **limits):
+        return connection_limits.ConnectionLimits(name, **limits | {"spared_ms": 0})
+
+    monkeypatch.setattr(grpc_server, "ConnectionLimits", without_grace)
+    await world.listen(connections_max=10)
+    channels = [world.channel() for _ in range(8)]
+    peers = [await peer(each, LOGIN) for each in channels]
+    with suppress(grpc.aio.AioRpcError):
+        await peer(world.channel(), LOGIN)
+    await until(lambda: reasons(caplog))
+    assert reasons(caplog)[0] == "its user has used up its share of open.connections"
+    assert await peer(world.channel(), OTHER_LOGIN)
+    assert await peer(channels[0], LOGIN) == peers[0]
 
 
 async def test_a_handshake_has_a_deadline(world: World) -> None:

@@ -115,6 +115,27 @@ async def test_connections_are_bounded_in_all_and_by_address(server):
     assert await server.ask()
 
 
+async def test_one_user_cannot_take_all_connections(server):
+    async def log_in(stream):
+        await stream.peek(2)
+        if stream.claim((await stream.receive()).decode()):
+            await server.echo(stream)
+
+    async def ask(user):
+        reader = await server.send(user, b"!")
+        return await reader.read(5) != b""
+
+    config = NodeConfig(listeners=(ListenerConfig("k", "kafka", f"{HOST}:1"),))
+    network = NodeNetwork(config, connections_max=10)
+    server.listener = await network.listen(f"{HOST}:0", [Service("S", {}, {"M": log_in})], "k")
+    assert [await ask(b"ann") for _ in range(9)] == [True] * 8 + [False]
+    assert await ask(b"bob")
+    for writer in server.writers:
+        writer.close()
+    await until(lambda: not server.listener._hosts)
+    assert [await ask(b"ann") for _ in range(8)] == [True] * 8
+
+
 async def test_clear_text_on_a_tls_port_is_told_once(server, caplog):
     await server.start("kafka-tls")
     assert [await server.ask(), await server.ask()] == [None, None]

@@ -336,10 +336,10 @@ def test_who_calls(world: World) -> None:
     async def who(call: Call, _: bytes) -> bytes:
         return f"{call.principal} {call.authorization}".encode()
 
-    async def admit(call: Call) -> bool:
+    async def admit(call: Call) -> str:
         if not call.authorization:
             raise CallFailed(StatusCode.UNAUTHENTICATED, "who?")
-        return True
+        return "ann"
 
     services = [
         Service("t.All", {"Who": who}, {}, admit=admit),

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import hmac
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -34,6 +33,7 @@ from streamlog.model.access.scram import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.model.shares import Shares
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGINS_MAX: Final = 1_000
@@ -71,8 +71,8 @@ class Logins:
         self._worker = worker
         self._deriving = asyncio.Lock()
         """One password at a time: strangers must not occupy the worker."""
-        self._open: Counter[str] = Counter()
-        """By address."""
+        self._open = Shares(LOGINS_MAX)
+        """Divided among addresses, because the user is not known until the login has succeeded."""
 
     async def serve(self, stream: ServerStream) -> None:
         """The Login stream: SCRAM, and a session token for it. Raises CallFailed."""
@@ -101,13 +101,13 @@ class Logins:
             why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} an address, {LOGINS_MAX} in all"
             self._audit.refusal("login_refused", call, "", why)
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=FAILURE_PAUSE_MS)
-        self._open[address] += 1
+        self._open.take(address)
         held_s = FAILURE_PAUSE_MS / 1_000
         try:
             yield
             held_s = 0
         finally:
-            asyncio.get_running_loop().call_later(held_s, self._release, address)
+            asyncio.get_running_loop().call_later(held_s, self._open.give, address)
 
     def challenge(self, call: Call, mechanism: str, client_first: bytes) -> Challenge:
         """The first step of SCRAM."""
@@ -147,12 +147,7 @@ class Logins:
         return await self._authenticator.identify(replace(call, authorization=f"Bearer {token}"))
 
     def _is_full(self, address: str) -> bool:
-        return self._open[address] >= LOGINS_PER_ADDRESS_MAX or self._open.total() >= LOGINS_MAX
-
-    def _release(self, address: str) -> None:
-        self._open[address] -= 1
-        if not self._open[address]:
-            del self._open[address]
+        return self._open.held(address) >= LOGINS_PER_ADDRESS_MAX or not self._open.fits(address)
 
     def _credential(self, user: str, mechanism: str) -> ScramCredential:
         state = self._view.state

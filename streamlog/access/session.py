@@ -42,6 +42,11 @@ class Session:
         """It has neither logged in nor a certificate, and is served only with one of them."""
         return self._is_required and not self._identity and not has_credentials(self._connection)
 
+    @property
+    def user(self) -> str:
+        """The name of the connection's user, or "" while it has none."""
+        return self._identity.user if self._identity else ""
+
     def logged_in(self, call: Call, identity: Identity) -> None:
         """For the first time, or again. A login goes before a certificate that was not used yet."""
         if self._identity is not None and self._identity.user != identity.user:

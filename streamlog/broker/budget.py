@@ -1,75 +1,111 @@
-"""A bound on bytes that are held for clients: at the bound the reader waits, nothing grows."""
+"""A limit on the bytes that are held for clients. At the limit the taker waits, so nothing grows."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
 
+from streamlog.model.shares import ANONYMOUS, Shares
+
 
 class ByteBudget:
-    """Bytes that may be held at a time.
+    """Bytes that may be held at a time, divided among users as `streamlog.model.shares` describes.
 
-    Invariant: `used` is at most `limit`, except that one request larger than the limit is let
-    through when nothing else is held (else it could never be served), and after `overdraw`.
-    Invariant: waiters are served in the order they came, so that no stream starves.
+    The takers of one user are served in the order in which they came, and waiting users take turns.
+    A user may overtake the one whose turn it is only if it holds less, so nobody starves.
+
+    Invariant: `used` stays within the limit and its reserve. The exceptions are `overdraw`, and a
+    request larger than the limit, which is let through when nothing else is held.
     """
 
     def __init__(self, limit: int) -> None:
-        self.limit = limit
-        self.used = 0
         self.waits = 0
         """How often a taker had to wait."""
-        self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
+        self._shares = Shares(limit)
+        self._waiters: dict[str, deque[tuple[int, asyncio.Future[None]]]] = {}
+        """By user, in the order of their turns. No queue is empty."""
 
-    def fits(self, size: int) -> bool:
-        """Whether `size` bytes can be taken now."""
-        return not self._waiters and (self.used == 0 or self.used + size <= self.limit)
+    @property
+    def limit(self) -> int:
+        """The number of bytes that one user can hold."""
+        return self._shares.limit
 
-    async def take(self, size: int) -> None:
-        """Take `size` bytes, waiting until they fit. Cancelling takes nothing."""
-        if self.fits(size):
-            self.used += size
-            return
-        self.waits += 1
-        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiters.append((size, waiter))
-        try:
-            await waiter
-        except asyncio.CancelledError:
-            if waiter.done() and not waiter.cancelled():
-                self.give(size)
-            else:
-                self._wake()
-            raise
-
-    def overdraw(self, size: int) -> None:
-        """Count bytes that are held already, whether they fit or not."""
-        self.used += size
+    @property
+    def used(self) -> int:
+        """The number of bytes that all users hold."""
+        return self._shares.used
 
     @property
     def has_waiters(self) -> bool:
         """Somebody needs what others hold."""
         return bool(self._waiters)
 
+    def fits(self, size: int, user: str = ANONYMOUS) -> bool:
+        """Return whether the user can take `size` bytes now."""
+        if self._waiters and (user in self._waiters or not self._may_go(user)):
+            return False
+        return self._has_room(size, user)
+
+    async def take(self, size: int, user: str = ANONYMOUS) -> None:
+        """Take `size` bytes, waiting until they fit. Cancelling takes nothing."""
+        if self.fits(size, user):
+            self._shares.take(user, size)
+            return
+        self.waits += 1
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiters.setdefault(user, deque()).append((size, waiter))
+        try:
+            await waiter
+        except asyncio.CancelledError:
+            if waiter.done() and not waiter.cancelled():
+                self.give(size, user)
+            else:
+                self._wake()
+            raise
+
+    def overdraw(self, size: int, user: str = ANONYMOUS) -> None:
+        """Count bytes that are held already, whether they fit or not."""
+        self._shares.take(user, size)
+
     def set_limit(self, limit: int) -> None:
-        """From now on; what is taken already stays taken."""
-        self.limit = limit
+        """Change the limit. What is taken already stays taken."""
+        self._shares.limit = limit
         self._wake()
 
-    def give(self, size: int) -> None:
-        """Give `size` bytes back."""
-        self.used -= size
-        assert self.used >= 0, self.used
+    def give(self, size: int, user: str = ANONYMOUS) -> None:
+        """Give back `size` bytes that the user took."""
+        self._shares.give(user, size)
+        assert self._shares.held(user) >= 0, (user, size)
         self._wake()
+
+    def _has_room(self, size: int, user: str) -> bool:
+        shares = self._shares
+        if shares.used == 0 or shares.used + size <= shares.limit:
+            return True
+        return shares.room(user) >= max(size, 1)
+
+    def _may_go(self, user: str) -> bool:
+        """Return whether it is the user's turn, or it may overtake. Somebody must be waiting."""
+        first = next(iter(self._waiters))
+        return user == first or self._shares.held(user) < self._shares.held(first)
 
     def _wake(self) -> None:
-        while self._waiters:
-            size, waiter = self._waiters[0]
-            if waiter.done():
-                self._waiters.popleft()
-            elif self.used == 0 or self.used + size <= self.limit:
-                self._waiters.popleft()
-                self.used += size
+        while self._waiters and (user := self._next_user()) is not None:
+            queue = self._waiters[user]
+            size, waiter = queue.popleft()
+            is_served = not waiter.done()
+            if is_served or not queue:
+                del self._waiters[user]
+            if is_served:
+                self._shares.take(user, size)
                 waiter.set_result(None)
-            else:
-                return
+                if queue:
+                    self._waiters[user] = queue
+
+    def _next_user(self) -> str | None:
+        """Return a user whose first taker can be served, or has given up."""
+        for user, queue in self._waiters.items():
+            size, waiter = queue[0]
+            if waiter.done() or (self._may_go(user) and self._has_room(size, user)):
+                return user
+        return None

@@ -39,8 +39,12 @@ class Deduplicator:
         config: TopicConfig,
         expected_end_offset: int | None,
         now_ms: int,
+        holder: str,
     ) -> Append:
-        """As `Partition.append`, for a valid batch with the flag DEDUPLICATE. Raises StreamlogError."""
+        """As `Partition.append`, for a valid batch with the flag DEDUPLICATE. Raises StreamlogError.
+
+        The new ids count against the share of `holder`.
+        """
         if not config.deduplication_window_ms:
             raise StreamlogError(
                 Reason.INVALID_BATCH,
@@ -73,7 +77,7 @@ class Deduplicator:
         else:
             # A retry that comes after the window stays whole, and is known by its sequence.
             if _is_fresh(partition, draft):
-                if full := self._ids.lack_of_room(index, len(new)):
+                if full := self._ids.lack_of_room(index, len(new), holder):
                     raise full
                 if len(new) < len(ids):
                     draft = self._with_records(draft, RecordSet(records=new.values()))
@@ -85,7 +89,7 @@ class Deduplicator:
             )
             if append.error or append.duplicate:
                 return append
-            self._ids.add(index, StoredIds(tuple(new), append.base_offset, now_ms))
+            self._ids.add(index, StoredIds(tuple(new), append.base_offset, now_ms, holder))
             offsets.update((each, offset) for offset, each in enumerate(new, append.base_offset))
             append.left_out = len(ids) - len(new)
         if len(new) < len(ids):

@@ -111,7 +111,7 @@ class _FetchSession:
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
         self._partitions = service.partitions.for_call(stream.call)
         self._racks, self._redirects = service.racks, Redirects()
-        self._disk_budget = service.disk_budget
+        self._disk_budget, self._user = service.disk_budget, stream.call.principal.user
         self._conversions = service.conversions
         self._counters = service.counters
         self._stream = stream
@@ -334,14 +334,14 @@ class _FetchSession:
 
     async def _read(self, cursor: _Cursor, limit: int, stored: bytes | None) -> None:
         try:
-            await self._disk_budget.take(limit)
+            await self._disk_budget.take(limit, self._user)
             try:
                 frames = stored or await cursor.partition.read(cursor.offset, limit)
                 if not Run.of(frames).is_native:
                     convert = self._conversions.frames_in
                     frames = b"".join(await convert(FORMAT_VERSION, frames, cursor.offset, limit))
             finally:
-                self._disk_budget.give(limit)
+                self._disk_budget.give(limit, self._user)
         except (StreamlogError, ReplicationError) as error:
             if self._cursors.get(cursor.key) is cursor:
                 self._refuse(cursor, error)

@@ -26,6 +26,7 @@ from streamlog.broker.deduplication import Deduplicator
 from streamlog.broker.error_mapping import parse, to_proto
 from streamlog.broker.partition import Append, Partition
 from streamlog.broker.partitions import Partitions
+from streamlog.broker.record_ids import topic_holder
 from streamlog.broker.results import Results
 from streamlog.broker.timestamps import check_timestamps
 from streamlog.cluster.view import ClusterView
@@ -100,6 +101,7 @@ class _ProduceStream:
             stream, log_service_pb2.ProduceResponse
         )
         self._from_gateway = stream.call.principal.kind is PrincipalKind.NODE
+        self._user = stream.call.principal.user
 
     async def run(self) -> None:
         try:
@@ -123,7 +125,7 @@ class _ProduceStream:
                 size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
                 await self._budget.take(size)
                 try:
-                    await self._service.node_budget.take(size)
+                    await self._service.node_budget.take(size, self._user)
                 except asyncio.CancelledError:
                     self._budget.give(size)
                     raise
@@ -175,8 +177,9 @@ class _ProduceStream:
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
         now_ms = self._service.clock.wall_ms()
         if draft.format_and_flags & DEDUPLICATE:
+            holder = topic_holder(entry.topic_id) if self._from_gateway else self._user
             return self._service.deduplicator.append(
-                partition, draft, topic.config, expected, now_ms
+                partition, draft, topic.config, expected, now_ms, holder
             )
         stamp = now_ms if topic.config.message_timestamp_type == "append" else None
         if stamp is None:
@@ -205,7 +208,7 @@ class _ProduceStream:
             self._results.add(self._result(head))
             self._service.counters.produce_ms.add(now_ms - head.received_ms)
             self._budget.give(head.size_bytes)
-            self._service.node_budget.give(head.size_bytes)
+            self._service.node_budget.give(head.size_bytes, self._user)
         if not queue:
             del self._queues[key]
 

@@ -5,6 +5,10 @@ it forgets what grows old, until the term ends.
 
 Invariant: an index that is handed out has every id that the log got after `since_ms`, committed or not.
 A leader's log only grows, so nothing is ever undone.
+
+Both limits are divided among the users who write the ids (`streamlog.model.shares`). The log does not
+say who wrote a batch, and the gateway mixes the records of its callers, so those ids count against a
+share of their topic instead.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MAX, iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import decode_payload, new_decompressor
+from streamlog.model.shares import Shares, ceiling
 from streamlog.v1.record_pb2 import RecordSet
 
 PARTITION_IDS_MAX: Final = 500_000
@@ -43,6 +48,8 @@ class StoredIds(NamedTuple):
     ids: Sequence[bytes]
     base_offset: int
     append_time_ms: int
+    holder: str
+    """Whose share they count against: a user, or a `topic_holder`."""
 
 
 @dataclass(slots=True)
@@ -56,8 +63,13 @@ class IdIndex:
     places: dict[bytes, tuple[int, int]] = field(default_factory=dict)
     """Offset and append time."""
     batches: deque[StoredIds] = field(default_factory=deque)
-    count: int = 0
-    """Of ids in `batches`."""
+    shares: Shares = field(default_factory=lambda: Shares(PARTITION_IDS_MAX))
+    """Counts the ids in `batches`."""
+
+
+def topic_holder(topic_id: int) -> str:
+    """Return the holder of a topic's ids whose writer is not known. It is no valid user name."""
+    return f"the topic with the id {topic_id}"
 
 
 class RecordIds:
@@ -69,7 +81,7 @@ class RecordIds:
         self._view, self._clock, self._worker, self._tasks = view, clock, worker, tasks
         self._indexes: dict[Partition, IdIndex] = {}
         self._reads = asyncio.Semaphore(READS_AT_ONCE)
-        self._count = 0
+        self._shares = Shares(NODE_IDS_MAX)
 
     def index(self, partition: Partition, since_ms: int) -> IdIndex:
         """Of a partition that is led here. Raises OVERLOADED while it is read, CORRUPT_LOG."""
@@ -86,15 +98,19 @@ class RecordIds:
             raise index.refusal.with_traceback(None)
         return index
 
-    def lack_of_room(self, index: IdIndex, count: int) -> StreamlogError | None:
-        """Why so many more can not be added now."""
-        if index.count + count <= PARTITION_IDS_MAX and self._count + count <= NODE_IDS_MAX:
-            return None
+    def lack_of_room(self, index: IdIndex, count: int, holder: str) -> StreamlogError | None:
+        """Return why the holder cannot add this many ids now, or None if it can."""
+        for shares in (index.shares, self._shares):
+            if not shares.fits(holder, count):
+                return self._no_room(index, count, shares.explain(holder))
+        return None
+
+    def _no_room(self, index: IdIndex, count: int, share: str = "") -> StreamlogError:
         return StreamlogError(
             Reason.OVERLOADED,
-            f"no room for {count} more record ids: the partition has {index.count} of"
-            f" {PARTITION_IDS_MAX}, its leader {self._count} of {NODE_IDS_MAX}; wait, or shorten"
-            " deduplication.window.ms",
+            f"no room for {count} more record ids: the partition has {index.shares.used} of"
+            f" {PARTITION_IDS_MAX}, its leader {self._shares.used} of {NODE_IDS_MAX}{share};"
+            " wait, or shorten deduplication.window.ms",
             retry_after_ms=ROUND_MS,
         )
 
@@ -103,8 +119,8 @@ class RecordIds:
         for offset, record_id in enumerate(batch.ids, batch.base_offset):
             index.places[record_id] = offset, batch.append_time_ms
         index.batches.append(batch)
-        index.count += len(batch.ids)
-        self._count += len(batch.ids)
+        index.shares.take(batch.holder, len(batch.ids))
+        self._shares.take(batch.holder, len(batch.ids))
 
     async def _keep(self, partition: Partition, index: IdIndex) -> None:
         try:
@@ -116,7 +132,8 @@ class RecordIds:
                 index.refusal = to_streamlog_error(error)
             await asyncio.sleep(ROUND_MS / 1_000)
         finally:
-            self._count -= index.count
+            for holder, count in index.shares.holdings().items():
+                self._shares.give(holder, count)
             if self._indexes.get(partition) is index:
                 del self._indexes[partition]
 
@@ -125,24 +142,29 @@ class RecordIds:
         return leads and self._indexes.get(partition) is index
 
     async def _load(self, partition: Partition, index: IdIndex) -> None:
-        end = partition.log.end.end
+        end, holder = partition.log.end.end, topic_holder(partition.topic_id)
         async with self._reads:
             first = await partition.log.offset_for_timestamp(index.since_ms, partition.start)
         at = first[0] if first else end
         while at < end:
             async with self._reads:
                 frames = await partition.log.read(max(at, partition.start), end, READ_BYTES)
-                batches, at = await self._worker.run(partial(_stored_ids, frames, end))
+                batches, at = await self._worker.run(partial(_stored_ids, frames, end, holder))
             batches = [each for each in batches if each.append_time_ms > index.since_ms]
             count = sum(len(each.ids) for each in batches)
-            while self._is_current(partition, index) and (full := self.lack_of_room(index, count)):
-                index.refusal = full
+            while self._is_current(partition, index) and not self._can_load(index, count, holder):
+                index.refusal = self._no_room(index, count)
                 await self._round(partition, index)
             if not self._is_current(partition, index):
                 return
             for batch in batches:
                 self.add(index, batch)
         index.refusal = None
+
+    def _can_load(self, index: IdIndex, count: int, holder: str) -> bool:
+        # The former leader may have given the partition's reserve to several users.
+        within_partition = index.shares.used + count <= ceiling(PARTITION_IDS_MAX)
+        return within_partition and self._shares.fits(holder, count)
 
     async def _round(self, partition: Partition, index: IdIndex) -> None:
         await asyncio.sleep(ROUND_MS / 1_000)
@@ -151,12 +173,12 @@ class RecordIds:
         index.since_ms = max(index.since_ms, self._clock.wall_ms() - window_ms - ROUND_MS)
         forgotten = 0
         while index.batches and index.batches[0].append_time_ms <= index.since_ms:
-            ids, base_offset, _ = index.batches.popleft()
+            ids, base_offset, _, holder = index.batches.popleft()
             for offset, record_id in enumerate(ids, base_offset):
                 if index.places[record_id][0] == offset:  # Else it was stored again since.
                     del index.places[record_id]
-            index.count -= len(ids)
-            self._count -= len(ids)
+            index.shares.give(holder, len(ids))
+            self._shares.give(holder, len(ids))
             if (forgotten := forgotten + len(ids)) >= IDS_PER_BATCH_MAX:
                 forgotten = 0
                 await asyncio.sleep(0)
@@ -171,7 +193,7 @@ def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
     return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
 
 
-def _stored_ids(frames: bytes, end: Offset) -> tuple[list[StoredIds], Offset]:
+def _stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
     """As many as the event loop may take at once, and where to read on: `end` without frames."""
     batches, count, decompressor = [], 0, new_decompressor()
     for position, header in iterate_frames(frames):
@@ -179,7 +201,7 @@ def _stored_ids(frames: bytes, end: Offset) -> tuple[list[StoredIds], Offset]:
         if header.append_time and header.version == FORMAT_VERSION:
             payload, size_bytes = header.payload(frames, position), header.uncompressed_bytes
             if ids := ids_of(decode_payload(payload, header.codec, size_bytes, decompressor)):
-                batches.append(StoredIds(ids, header.base_offset, header.max_timestamp_ms))
+                batches.append(StoredIds(ids, header.base_offset, header.max_timestamp_ms, holder))
                 if (count := count + len(ids)) >= IDS_PER_BATCH_MAX:
                     break
     return batches, end

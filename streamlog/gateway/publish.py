@@ -5,7 +5,7 @@ partition: while batches are on their way to the leader, the next one fills.
 
 Invariants:
 - Bytes of records without a result are bounded per stream (then it is not read on) and per node
-  (the producer's buffer).
+  (the producer's buffer). Users who have logged in divide that buffer among them.
 - A record that is refused by itself (unknown or forbidden topic, too large, no such partition) has its error at
   once; the others of the request are not affected.
 """
@@ -17,7 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from replication.ports import Call, Permit, ServerStream
+from replication.ports import Call, ServerStream
 from streamlog.broker import error_mapping
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.results import Results
@@ -26,6 +26,7 @@ from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.gateway.errors import from_value_error, to_proto
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.shares import limit_within
 from streamlog.v1 import error_pb2
 from streamlog.v1.record_service_pb2 import (
     PublishRecord,
@@ -52,6 +53,7 @@ class PublishService:
         self.producer = producer
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
+        self._users_budget = ByteBudget(limit_within(buffer_bytes))
 
     async def publish(self, call: Call, request: PublishRequest) -> PublishResponse:
         """Answer when every record has its result, in the order of the records."""
@@ -61,7 +63,7 @@ class PublishService:
         for record in request.records:
             future: asyncio.Future[PublishResult] = loop.create_future()
             futures.append(future)
-            await self.send(call.permit, record, request.topic, partial(_resolve, future))
+            await self.send(call, record, request.topic, partial(_resolve, future))
         return PublishResponse(results=await asyncio.gather(*futures))
 
     async def serve(self, stream: ServerStream) -> None:
@@ -69,14 +71,32 @@ class PublishService:
         publishing = _PublishStream(self, stream)
         await publishing.results.serve(publishing.read())
 
-    async def send(self, permit: Permit, record: PublishRecord, topic: str, done: Done) -> None:
-        """Hand a record to the producer; waits while its buffer is full. `done` is called once,
-        maybe before this returns. The producer writes as the node, so the caller is judged here."""
+    async def send(self, call: Call, record: PublishRecord, topic: str, done: Done) -> None:
+        """Hand a record to the producer, waiting while the caller's share of its buffer is full.
+
+        `done` is called once, maybe before this returns.
+        """
+        if not (user := call.principal.user):
+            return await self._send(call, record, topic, done)
+        size_bytes = record.ByteSize() + RECORD_OVERHEAD_BYTES
+        await self._users_budget.take(size_bytes, user)
+        try:
+            await self._send(call, record, topic, partial(self._ended, size_bytes, user, done))
+        except asyncio.CancelledError:  # It was waiting, so the producer does not have the record.
+            self._users_budget.give(size_bytes, user)
+            raise
+
+    def _ended(self, size_bytes: int, user: str, done: Done, result: PublishResult) -> None:
+        self._users_budget.give(size_bytes, user)
+        done(result)
+
+    async def _send(self, call: Call, record: PublishRecord, topic: str, done: Done) -> None:
+        """The producer writes as the node, so the caller's permission is checked here."""
         answer = partial(_answer, record.id, done)
         topic = record.topic or topic
         while True:
             try:
-                permit.require(topic)
+                call.permit.require(topic)
                 self.producer.send_nowait(
                     topic,
                     record.value if record.HasField("value") else None,
@@ -115,7 +135,7 @@ class PublishService:
 
 class _PublishStream:
     def __init__(self, service: PublishService, stream: ServerStream) -> None:
-        self._service, self._permit = service, stream.call.permit
+        self._service, self._call = service, stream.call
         self._budget = ByteBudget(service.stream_budget_bytes)
         self.results: Results[PublishResult] = Results(stream, PublishResponse)
 
@@ -128,7 +148,7 @@ class _PublishStream:
                 await self._budget.take(size_bytes)
                 self.results.expect()
                 await self._service.send(
-                    self._permit, record, request.topic, partial(self._done, size_bytes)
+                    self._call, record, request.topic, partial(self._done, size_bytes)
                 )
 
     def _done(self, size_bytes: int, result: PublishResult) -> None:

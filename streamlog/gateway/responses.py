@@ -97,10 +97,10 @@ class Responses:
         if size_bytes <= RECORDS_BYTES + FIELDS_BYTES:
             yield
             return
-        budget = self._large_budget
+        budget, user = self._large_budget, self._stream.call.principal.user
         try:
             async with asyncio.timeout(ROOM_WITHIN_S):
-                await budget.take(size_bytes)
+                await budget.take(size_bytes, user)
         except TimeoutError:
             raise StreamlogError(
                 Reason.OVERLOADED,
@@ -111,7 +111,7 @@ class Responses:
         try:
             yield
         finally:
-            budget.give(size_bytes)
+            budget.give(size_bytes, user)
 
     def _too_large(self, stored: StoredBatch, offset: int, size_bytes: int) -> StreamlogError:
         topic, partition, allowed = stored.topic, stored.partition, self._message_bytes_max

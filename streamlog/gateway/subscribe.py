@@ -22,11 +22,12 @@ from streamlog.gateway.errors import to_streamlog_error
 from streamlog.gateway.responses import Responses
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import new_decompressor
+from streamlog.model.shares import Shares
 from streamlog.v1.log_service_pb2 import OffsetSpec
 from streamlog.v1.record_service_pb2 import SubscribeRequest
 
 SUBSCRIPTIONS_MAX: Final = 2_000
-"""On one node."""
+"""The limit of a node, which is divided among its users."""
 PREFETCH_BYTES: Final = 256 * 1024
 RESPONSE_BYTES: Final = 64 * 1024
 MESSAGE_BYTES_MIN: Final = 1024
@@ -53,19 +54,24 @@ class SubscribeService:
         """Of records that are on their way to subscribers in a message of their own."""
         self.message_bytes = message_bytes
         """Largest message to a subscriber that does not say what it takes."""
-        self.count = 0
-        """Subscriptions now."""
+        self._subscriptions = Shares(SUBSCRIPTIONS_MAX)
+
+    @property
+    def count(self) -> int:
+        """The number of subscriptions that are being served."""
+        return self._subscriptions.used
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one subscription to its end."""
-        if self.count >= SUBSCRIPTIONS_MAX:
+        subscriptions, user = self._subscriptions, stream.call.principal.user
+        if not subscriptions.fits(user):
             raise StreamlogError(
                 Reason.OVERLOADED,
                 f"{self.count} subscriptions are served by this node, at most {SUBSCRIPTIONS_MAX}"
-                " are: ask another node",
+                f" are{subscriptions.explain(user)}: ask another node",
                 retry_after_ms=1_000,
             )
-        self.count += 1
+        subscriptions.take(user)
         try:
             data = await stream.receive()
             request = parse(SubscribeRequest, data or b"")
@@ -81,7 +87,7 @@ class SubscribeService:
         except ValueError as error:
             raise StreamlogError(Reason.INVALID_REQUEST, str(error)) from error
         finally:
-            self.count -= 1
+            subscriptions.give(user)
 
     def _responses(self, request: SubscribeRequest, stream: ServerStream) -> Responses:
         message_bytes_max = request.max_message_bytes or self.message_bytes

@@ -77,6 +77,8 @@ class Connection:
         """Of the newest Produce request; it ends after all before it."""
         self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
         self._is_handling = False
+        self._user = ""
+        """Whose share of the node's limits the connection counts against."""
         self._held_since_ms: dict[ByteBudget, float] = {}
         self._end: BaseException | None = None
         self._running = asyncio.timeout(None)
@@ -88,6 +90,8 @@ class Connection:
             async with self._running:
                 while (start := await self._stream.peek(2)) is not None:
                     await self._take(start[0], int.from_bytes(start[1]))
+                    if not self._user and self.session.user:
+                        self._claim(self.session.user)
         except Exception as error:
             self._end = self._end or error
         finally:
@@ -115,6 +119,11 @@ class Connection:
             if now_ms - since_ms > HOLD_MS and budget.has_waiters:
                 self.close(CloseConnection(f"it held memory that others need for {HOLD_MS} ms"))
 
+    def _claim(self, user: str) -> None:
+        self._user = user
+        if not self._stream.claim(user):
+            raise CloseConnection(f"{user} has used up its share of open.connections")
+
     async def _take(self, size: int, key: int) -> None:
         """Returns when the next frame may be read."""
         api, rule = await self._admitted(size, key)
@@ -127,9 +136,9 @@ class Connection:
             await settled(self._last)
         if rule.usage is Usage.FETCH:
             await self.session.take(Usage.FETCH, 0)
-            await self._shared.answers.take(0)
+            await self._shared.answers.take(0, self._user)
         if size > SMALL_BYTES:
-            await self._shared.requests.take(size)
+            await self._shared.requests.take(size, self._user)
         with self._holding(self._shared.requests, size):
             try:
                 frame = Frame.decoded(api.request, await self._stream.receive() or b"")
@@ -230,7 +239,7 @@ class Connection:
         if answer is None:
             return
         if len(answer) > SMALL_BYTES:
-            self._shared.answers.overdraw(len(answer))
+            self._shared.answers.overdraw(len(answer), self._user)
         with self._holding(self._shared.answers, len(answer)):
             if rule.usage is Usage.FETCH:
                 await self.session.take(Usage.FETCH, len(answer))
@@ -241,13 +250,14 @@ class Connection:
     @contextmanager
     def _holding(self, budget: ByteBudget, size: int) -> Iterator[None]:
         """Gives back what a frame that is not small has taken."""
+        user = self._user
         if size > SMALL_BYTES:
             self._held_since_ms[budget] = self._shared.clock.monotonic_ms()
         try:
             yield
         finally:
             if self._held_since_ms.pop(budget, None) is not None:
-                budget.give(size)
+                budget.give(size, user)
 
     def _check_open(self) -> None:
         if self._end is not None:

@@ -142,6 +142,10 @@ class _ReadAhead:
         self._next = await self._stream.receive()
         return None if self._next is None else (len(self._next), self._next[:count])
 
+    def claim(self, user: str) -> bool:
+        del user  # Such a network has no limit on connections.
+        return True
+
     async def receive(self) -> bytes | None:
         message, self._next = self._next, None
         return message

@@ -14,7 +14,7 @@ counts in memory uses a `Shares`. docs/sharing.md lists the limits, and ADR 44 g
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
@@ -77,6 +77,10 @@ class Shares:
     def held(self, user: str) -> int:
         """Return how much the user holds."""
         return self._held.get(user, 0)
+
+    def holdings(self) -> Mapping[str, int]:
+        """Return how much each user holds."""
+        return self._held
 
     def room(self, user: str) -> int:
         """Return how much more the user may take now."""

@@ -204,7 +204,8 @@ class _Poll:
     async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> list[bytes]:
         broker, offset = self._parts.broker, Offset(cursor.offset)
         limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
-        await broker.fetch_budget.take(limit)
+        user = self._call.principal.user
+        await broker.fetch_budget.take(limit, user)
         try:
             if (stored := partition.read_nowait(offset, limit)) is None:
                 self._parts.counters.disk_fetches += 1
@@ -212,7 +213,7 @@ class _Poll:
             self._turn_bytes += len(stored)
             return await broker.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
         finally:
-            broker.fetch_budget.give(limit)
+            broker.fetch_budget.give(limit, user)
 
     def _take(self, cursor: _Cursor, frames: list[bytes], room: int) -> bool:
         """Whether there may be room for more."""

@@ -94,7 +94,8 @@ class Producers:
         body, budget = request.body, self._parts.broker.produce_budget
         received_ms = self._parts.clock.monotonic_ms()
         size_bytes = sum(len(batch) + ENTRY_OVERHEAD_BYTES for _, batch, _ in entries)
-        await budget.take(size_bytes)
+        user = request.call.principal.user
+        await budget.take(size_bytes, user)
         try:
             commits = []
             for count, entry in enumerate(entries, start=1):
@@ -107,7 +108,7 @@ class Producers:
                 is_timed = body.acks and body.timeout_ms > 0
                 await asyncio.wait(commits, timeout=body.timeout_ms / 1_000 if is_timed else None)
         finally:
-            budget.give(size_bytes)
+            budget.give(size_bytes, user)
 
     async def _propose(
         self, call: Call, entry: Entry, received_ms: float

@@ -57,3 +57,44 @@ async def test_a_cancelled_waiter_takes_nothing() -> None:
     with pytest.raises(asyncio.CancelledError):
         await behind
     assert budget.used == 0
+
+
+async def test_a_user_who_holds_little_does_not_wait_behind_one_who_holds_all() -> None:
+    budget = ByteBudget(100)
+    budget.overdraw(500, "large")
+    large = asyncio.ensure_future(budget.take(0, "large"))
+    await asyncio.sleep(0)
+    assert budget.fits(12, "small")
+    await budget.take(12, "small")
+    small = asyncio.ensure_future(budget.take(12, "small"))
+    await asyncio.sleep(0)
+    assert not small.done()
+    budget.give(12, "small")
+    await small
+    assert not large.done()
+    budget.give(500, "large")
+    await large
+
+
+async def test_waiting_users_take_turns() -> None:
+    budget, order = ByteBudget(100), []
+
+    async def use(user: str) -> None:
+        await budget.take(100, user)
+        order.append(user)
+        await asyncio.sleep(0)
+        budget.give(100, user)
+
+    await asyncio.gather(*map(use, "aaaabb"))
+    assert "".join(order) == "aababa"
+    assert (budget.used, budget.has_waiters) == (0, False)
+
+
+async def test_small_users_do_not_starve_a_request_larger_than_the_limit() -> None:
+    budget = ByteBudget(100)
+    await budget.take(1, "small")
+    large = asyncio.ensure_future(budget.take(500, "large"))
+    await asyncio.sleep(0)
+    assert not budget.fits(1, "other")
+    budget.give(1, "small")
+    await large

@@ -157,7 +157,7 @@ def test_a_large_request_is_held_only_while_nobody_waits(make):
     assert holder.answer() is None
 
 
-def test_answers_that_wait_hold_up_fetches_only_for_a_while(make, monkeypatch):
+def test_answers_that_wait_do_not_hold_up_the_fetches_of_other_users(make, monkeypatch):
     monkeypatch.setattr(service, "ANSWER_BYTES_MAX", 70_000)
     world = make()
     key = world.user("ann")
@@ -167,7 +167,7 @@ def test_answers_that_wait_hold_up_fetches_only_for_a_while(make, monkeypatch):
     assert first.ask(FetchRequest(max_wait_ms=1_000, min_bytes=100_000))
     world.run(2)
     assert world.kafka(token=world.admin).ask(FetchRequest())
-    assert second.answer() is None
+    assert not second.closed
 
 
 def test_idle_connections_are_closed(make, monkeypatch):

@@ -343,11 +343,11 @@ def test_requests_wait_for_the_budgets_of_the_node(world):
         (broker.produce_budget, producing(batch())),
         (broker.fetch_budget, fetching(0)),
     ):
-        budget.used += budget.limit
+        budget.overdraw(budget.limit, "admin")
         world.client.send(body)
         world.run(1)
         assert not world.client.answers
-        loop.call_soon(budget.give, budget.limit)
+        loop.call_soon(budget.give, budget.limit, "admin")
         assert world.client.answer()
         assert budget.used == 0
 

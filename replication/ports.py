@@ -272,7 +272,12 @@ class ServerStream(Protocol):
 
 @runtime_checkable
 class FramedStream(ServerStream, Protocol):
-    """A stream whose handler bounds the messages itself: it peeks once before each `receive`."""
+    """A stream whose handler bounds the messages itself: it peeks before each `receive`."""
+
+    @property
+    def is_closed(self) -> bool:
+        """The client has gone. What it sent before can still be read."""
+        ...
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
         """Length and first `count` bytes of the next message, before the rest is read."""

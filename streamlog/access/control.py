@@ -34,15 +34,19 @@ from replication.ports import (
 from streamlog.access.audit import Audit
 from streamlog.access.authenticator import Authenticator, has_credentials
 from streamlog.access.permit import UserPermit
-from streamlog.access.quotas import Quotas
+from streamlog.access.quotas import KEEP_ALIVE_METHODS, Quotas
+from streamlog.access.stream_throttle import StreamThrottle
 from streamlog.cluster.calls import decoded, reason_of, to_call_failed
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import USER
 from streamlog.model.access.rules import RULES, Callers, Rule, Usage
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.queue import RECEIVE_WAIT_MS_MAX
+from streamlog.v1.queue_service_pb2 import ReceiveRequest, ReceiveResponse
 
 STREAMS_PER_USER_MAX: Final = 9_000
 """Fewer than a listener serves at a time, so that an administrator still gets in."""
+RECEIVE: Final = "/streamlog.v1.QueueService/Receive"
 
 
 class AccessControl:
@@ -102,24 +106,14 @@ class AccessControl:
         except StreamlogError as error:
             raise to_call_failed(error) from None
 
-    async def _enter(self, rule: Rule, call: Call, size_bytes: int) -> tuple[Call, UserPermit]:
+    async def _enter(self, rule: Rule, call: Call) -> tuple[Call, UserPermit]:
         """The call as its handler gets it. Raises StreamlogError."""
-        if isinstance(call.permit, UserPermit):  # Part of a call of a `Session`, which counted it.
-            identity, is_counted = call.permit.identity, True
+        if isinstance(call.permit, UserPermit):  # It is part of a call of a `Session`.
+            identity = call.permit.identity
             self._authenticator.verify(call, identity)
         else:
-            identity, is_counted = await self._authenticator.identify(call), False
-        user, quotas = identity.user, self._quotas
-        if quotas.apply_to(user):
-            if not is_counted:
-                await quotas.take_soon(user, Usage.CALL, 1)
-            if rule.usage is Usage.CHANGE:
-                await quotas.take_soon(user, Usage.CHANGE, 1)
-            elif rule.usage is Usage.PRODUCE and size_bytes:
-                await quotas.take_soon(user, Usage.PRODUCE, size_bytes)
-            elif rule.usage is Usage.FETCH and size_bytes:
-                await quotas.take_soon(user, Usage.FETCH, 0)
-            self._authenticator.verify(call, identity)  # Time has passed.
+            identity = await self._authenticator.identify(call)
+        user = identity.user
         if rule.callers is Callers.NODES:
             why = "only a node's certificate may call this, on the port for nodes"
             self._audit.refusal("access_denied", call, USER + user, why)
@@ -128,18 +122,56 @@ class AccessControl:
         principal = Principal(PrincipalKind.USER, user)
         return replace(call, principal=principal, authorization="", permit=permit), permit
 
+    async def _take_turn(self, rule: Rule, call: Call, user: str, size_bytes: int) -> None:
+        """Wait briefly for the quotas of a unary call, as it came in. Raises QUOTA_EXCEEDED."""
+        quotas = self._quotas
+        if call.method in KEEP_ALIVE_METHODS:
+            return
+        if not isinstance(call.permit, UserPermit):  # A `Session` has counted its own call.
+            await quotas.take_soon(user, Usage.CALL, 1)
+        elif call.permit.method in KEEP_ALIVE_METHODS:
+            if rule.usage is Usage.CHANGE:  # A share group's first heartbeat creates its queue.
+                quotas.charge(user, Usage.CHANGE, 1)
+            return
+        if rule.usage is not Usage.CALL:
+            amounts = {Usage.CHANGE: 1, Usage.PRODUCE: size_bytes, Usage.FETCH: 0}
+            await quotas.take_soon(user, rule.usage, amounts[rule.usage])
+
+    async def _poll_for_turn(self, user: str, poll: ReceiveRequest) -> bool:
+        """Spend a long poll's time on the quotas first. Return False if none is left."""
+        now_s = asyncio.get_running_loop().time
+        end_s = now_s() + poll.wait_ms / 1_000
+        try:
+            async with asyncio.timeout_at(end_s):
+                await self._quotas.take(user, Usage.CALL, 1)
+                await self._quotas.take(user, Usage.FETCH, 0)
+        except TimeoutError:
+            return False
+        poll.wait_ms = max(1, round(1_000 * (end_s - now_s())))
+        return True
+
     async def _call(self, rule: Rule, handler: UnaryHandler, call: Call, request: bytes) -> bytes:
         if self._is_exempt(rule, call):
             return await handler(call, request)
         try:
-            call, permit = await self._enter(rule, call, len(request))
+            given, (call, permit) = call, await self._enter(rule, call)
+            has_turn, user = True, permit.identity.user
+            if self._quotas.apply_to(user):
+                if (poll := _long_poll(call, request)) is not None:
+                    has_turn = await self._poll_for_turn(user, poll)
+                    request = poll.SerializeToString()
+                else:
+                    await self._take_turn(rule, given, user, len(request))
+                self._authenticator.verify(given, permit.identity)  # Time has passed.
             if rule.needs:
                 permit.check_request(_parsed(call, request))
+            if not has_turn:
+                return ReceiveResponse().SerializeToString()
             response = await handler(call, request)
             if rule.usage is Usage.FETCH:  # A long poll may outlast a login or a right.
                 self._authenticator.verify(call, permit.identity)
                 permit.check_again()
-                self._quotas.charge(permit.identity.user, Usage.FETCH, len(response))
+                self._quotas.charge(user, Usage.FETCH, len(response))
             return response
         except StreamlogError as error:
             raise to_call_failed(error) from None
@@ -149,7 +181,12 @@ class AccessControl:
             await handler(stream)
             return
         try:
-            call, permit = await self._enter(rule, stream.call, 0)
+            call, permit = await self._enter(rule, stream.call)
+            if rule.usage is not Usage.CALL:  # Its first message waits, so nobody has to reconnect.
+                self._quotas.charge(permit.identity.user, Usage.CALL, 1)
+            elif self._quotas.apply_to(permit.identity.user):
+                await self._take_turn(rule, stream.call, permit.identity.user, 0)
+                self._authenticator.verify(stream.call, permit.identity)  # Time has passed.
         except StreamlogError as error:
             raise to_call_failed(error) from None
         user, counts = permit.identity.user, self._stream_counts
@@ -189,8 +226,8 @@ class _UserStream:
     ) -> None:
         self.call, self.permit = call, permit
         self.refusal: CallFailed | None = None
-        self._stream, self._rule, self._quotas = stream, rule, quotas
-        self._user = permit.identity.user
+        self._stream, self._rule = stream, rule
+        self._throttle = StreamThrottle(stream, permit.identity.user, rule.usage, quotas)
         self._running = asyncio.timeout(None)
         """Made to expire, which interrupts the handler wherever it waits."""
 
@@ -210,11 +247,7 @@ class _UserStream:
     async def receive(self) -> bytes | None:
         if (message := await self._stream.receive()) is None:
             return None
-        # A member's heartbeats never wait: that would cost it its partitions.
-        if self._rule.usage is not Usage.CALL and self._quotas.apply_to(self._user):
-            await self._quotas.take(self._user, Usage.CALL, 1)
-            if self._rule.usage is Usage.PRODUCE:
-                await self._quotas.take(self._user, Usage.PRODUCE, len(message))
+        await self._throttle.admit(message)
         self._check_open()
         if self._rule.needs:
             try:
@@ -227,14 +260,21 @@ class _UserStream:
         return message
 
     async def send(self, message: bytes) -> None:
-        if self._rule.usage is Usage.FETCH and self._quotas.apply_to(self._user):
-            await self._quotas.take(self._user, Usage.FETCH, len(message))
+        await self._throttle.wait_to_send(message)
         self._check_open()
-        await self._stream.send(message)
+        await self._throttle.send(message)
 
     def _check_open(self) -> None:
         if self.refusal is not None:
             raise self.refusal
+
+
+def _long_poll(call: Call, request: bytes) -> ReceiveRequest | None:
+    """Return the request if it is a valid Receive that may wait for messages."""
+    if call.method != RECEIVE:
+        return None
+    poll = decoded(ReceiveRequest, request)
+    return poll if 0 < poll.wait_ms <= RECEIVE_WAIT_MS_MAX else None
 
 
 def _parsed(call: Call, request: bytes) -> Message:

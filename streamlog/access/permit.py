@@ -34,7 +34,7 @@ class UserPermit(Permit):
     def __init__(
         self, call: Call, identity: Identity, rule: Rule, view: ClusterView, audit: Audit
     ) -> None:
-        self.identity = identity
+        self.identity, self.method = identity, call.method
         self._call, self._rule, self._view, self._audit = call, rule, view, audit
         self._policy: Policy | None = None
         self._principals: list[str] = []

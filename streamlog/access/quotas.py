@@ -1,15 +1,18 @@
 """Quotas: a token bucket for each user and rate, shared by all its calls at this node.
 
-A bucket holds one second of its rate. Who finds it without debt takes what it needs, however much; the
-next one waits until that is paid off. So no message is too large for a quota, and a wait that is given up
-costs nothing.
+A bucket holds one second of its rate. A caller waits until the debt that it found is paid off, and then
+takes what it needs, however much. So no message is too large for a quota, and a wait that is given up
+costs nothing. Debt that is made later does not lengthen a wait, so no connection starves.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from replication.ports import Clock
@@ -20,13 +23,35 @@ from streamlog.model.errors import Reason, StreamlogError
 CALL_WAIT_MS: Final = 1_000
 """A call that would wait longer is refused; messages of streams wait as long as it takes."""
 LOOK_MS: Final = 250
-"""Who waits looks so often whether the quota was changed."""
+"""How often a caller that waits checks whether the quota was changed."""
+KEEP_ALIVE_METHODS: Final = frozenset(
+    {
+        "/streamlog.v1.LogService/Handshake",
+        "/streamlog.v1.GroupService/FindCoordinator",
+        "/streamlog.v1.GroupService/Membership",
+        "/streamlog.v1.QueueService/Settle",
+        "/Kafka/FindCoordinator",
+        "/Kafka/JoinGroup",
+        "/Kafka/SyncGroup",
+        "/Kafka/Heartbeat",
+        "/Kafka/LeaveGroup",
+        "/Kafka/OffsetCommit",
+        "/Kafka/ConsumerGroupHeartbeat",
+        "/Kafka/ShareGroupHeartbeat",
+        "/Kafka/ShareAcknowledge",
+    }
+)
+"""The methods that keep a member or a lease alive, or that a client needs to get back to them after it
+lost a connection. No quota counts, delays or refuses them. A member commits before it gives up a
+partition, so OffsetCommit is among them."""
 
 
 @dataclass(slots=True)
 class _Bucket:
     tokens: float
     filled_ms: float
+    charged: int = 0
+    """The sum of all that was ever taken."""
     takers: int = 0
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -35,9 +60,32 @@ class _Bucket:
         self.filled_ms = now_ms
         return self.tokens
 
+    def charge(self, amount: int) -> None:
+        self.tokens -= amount
+        self.charged += amount
+
+
+class Place:
+    """A place in the line for a quota. Its turn comes when the debt before it is paid off."""
+
+    def __init__(self, bucket: _Bucket, rate: Callable[[], int], clock: Clock) -> None:
+        self._bucket, self._rate, self._clock = bucket, rate, clock
+        self._charged_before = bucket.charged
+
+    def owed(self) -> float:
+        """Return how many bytes or calls of the debt before this place are not paid off yet."""
+        if not (rate := self._rate()):
+            return 0
+        charged_later = self._bucket.charged - self._charged_before
+        return max(0, -self._bucket.fill(rate, self._clock.monotonic_ms()) - charged_later)
+
+    def wait_ms(self) -> int:
+        """Return the time until its turn at the present rate, or 0 if its turn has come."""
+        return math.ceil(1_000 * owed / self._rate()) if (owed := self.owed()) else 0
+
 
 class Quotas:
-    """Of one node."""
+    """The quotas of all users at one node."""
 
     def __init__(self, view: ClusterView, clock: Clock) -> None:
         self._view, self._clock = view, clock
@@ -51,52 +99,87 @@ class Quotas:
 
     async def take(self, user: str, usage: Usage, amount: int) -> None:
         """Wait for the user's turn."""
-        if not (rate := self._rate(user, usage)):
+        if not self.rate(user, usage):
             return
-        now_ms, bucket = self._clock.monotonic_ms, self._bucket(user, usage, rate)
+        bucket = self._bucket(user, usage)
         bucket.takers += 1
         try:
             async with bucket.turn:
-                while (rate := self._rate(user, usage)) and bucket.fill(rate, now_ms()) < 0:
-                    pause_ms = min(LOOK_MS, 1 + int(-1_000 * bucket.tokens / rate))
+                place = self.last_place(user, usage)
+                while pause_ms := min(LOOK_MS, place.wait_ms()):
                     await asyncio.sleep(pause_ms / 1_000)
                     self.throttled_ms[usage] += pause_ms
-                bucket.tokens -= amount
+                self.charge(user, usage, amount)
         finally:
             bucket.takers -= 1
 
+    def take_now(self, user: str, usage: Usage, amount: int) -> bool:
+        """Take the amount if that needs no wait, and return whether it was taken."""
+        if rate := self.rate(user, usage):
+            bucket = self._bucket(user, usage)
+            if bucket.takers or bucket.fill(rate, self._clock.monotonic_ms()) < 0:
+                return False
+            bucket.charge(amount)
+        return True
+
     async def take_soon(self, user: str, usage: Usage, amount: int) -> None:
-        """The same for a call. Raises QUOTA_EXCEEDED."""
+        """Wait for the user's turn for at most CALL_WAIT_MS. Raises QUOTA_EXCEEDED."""
         try:
             async with asyncio.timeout(CALL_WAIT_MS / 1_000):
                 await self.take(user, usage, amount)
         except TimeoutError:
-            raise StreamlogError(
-                Reason.QUOTA_EXCEEDED,
-                f"{user} is over its quota: {usage.value} is {self._rate(user, usage)}",
-                {"quota": usage.value},
-                retry_after_ms=CALL_WAIT_MS,
-            ) from None
+            raise self.refusal(user, usage) from None
+
+    def refusal(self, user: str, usage: Usage) -> StreamlogError:
+        """Return the error for a call that cannot wait for this quota any longer."""
+        return StreamlogError(
+            Reason.QUOTA_EXCEEDED,
+            f"{user} is over its quota: {usage.value} is {self.rate(user, usage)}",
+            {"quota": usage.value},
+            retry_after_ms=CALL_WAIT_MS,
+        )
+
+    def last_place(self, user: str, usage: Usage) -> Place:
+        """Return the place behind everything that the user has taken so far."""
+        rate = partial(self.rate, user, usage)
+        return Place(self._bucket(user, usage), rate, self._clock)
 
     def charge(self, user: str, usage: Usage, amount: int) -> None:
         """For what must not wait any more; the user's next call does."""
-        if rate := self._rate(user, usage):
-            bucket = self._bucket(user, usage, rate)
-            bucket.tokens = bucket.fill(rate, self._clock.monotonic_ms()) - amount
+        if rate := self.rate(user, usage):
+            bucket = self._bucket(user, usage)
+            bucket.fill(rate, self._clock.monotonic_ms())
+            bucket.charge(amount)
 
     def forget_idle(self) -> None:
         """A full bucket is as good as none."""
         for key, bucket in list(self._buckets.items()):
-            rate = self._rate(*key)
+            rate = self.rate(*key)
             is_full = not rate or bucket.fill(rate, self._clock.monotonic_ms()) >= rate
             if is_full and not bucket.takers:
                 del self._buckets[key]
 
-    def _bucket(self, user: str, usage: Usage, rate: int) -> _Bucket:
-        if (user, usage) not in self._buckets:
-            self._buckets[user, usage] = _Bucket(rate, self._clock.monotonic_ms())
+    def _bucket(self, user: str, usage: Usage) -> _Bucket:
+        if (user, usage) not in self._buckets:  # It begins full, whatever the rate will be.
+            self._buckets[user, usage] = _Bucket(math.inf, self._clock.monotonic_ms())
         return self._buckets[user, usage]
 
-    def _rate(self, user: str, usage: Usage) -> int:
+    def rate(self, user: str, usage: Usage) -> int:
+        """Return the user's limit per second, or 0 if there is none."""
         quota = self._view.policy.quota_of(user)
         return 0 if quota is None else int(getattr(quota, usage.value))
+
+
+class UserQuotas:
+    """The quotas of one user, for a connection that decides by itself when to wait."""
+
+    def __init__(self, quotas: Quotas, user: str) -> None:
+        self.user, self._throttled_ms = user, quotas.throttled_ms
+        self.rate = partial(quotas.rate, user)
+        self.charge = partial(quotas.charge, user)
+        self.last_place = partial(quotas.last_place, user)
+        self.refusal = partial(quotas.refusal, user)
+
+    def count_pause(self, usage: Usage, pause_ms: int) -> None:
+        """Add a pause that a client was told to the node's metrics."""
+        self._throttled_ms[usage] += pause_ms

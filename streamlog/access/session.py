@@ -13,9 +13,9 @@ from replication.ports import Call, Principal, PrincipalKind
 from streamlog.access.audit import Audit
 from streamlog.access.authenticator import Authenticator, Identity, has_credentials
 from streamlog.access.permit import UserPermit
-from streamlog.access.quotas import Quotas
+from streamlog.access.quotas import Quotas, UserQuotas
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.rules import Rule, Usage
+from streamlog.model.access.rules import Rule
 
 
 class Session:
@@ -67,10 +67,15 @@ class Session:
         if self._identity is not None:
             self._authenticator.verify(self._connection, self._identity)
 
-    async def take(self, usage: Usage, amount: int) -> None:
-        """Wait for the user's quota."""
-        if self._identity is not None:
-            await self._quotas.take(self._identity.user, usage, amount)
+    @property
+    def has_quota(self) -> bool:
+        """The connection has a user, and that user has a quota at the moment."""
+        return self._identity is not None and self._quotas.apply_to(self._identity.user)
+
+    def quotas(self) -> UserQuotas:
+        """Return the quotas of the connection's user, who must have logged in."""
+        assert self._identity is not None
+        return UserQuotas(self._quotas, self._identity.user)
 
     def call(self, method: str, rule: Rule, client_id: str) -> Call:
         """As the handler gets it."""

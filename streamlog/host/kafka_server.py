@@ -162,6 +162,10 @@ class _Stream(asyncio.Protocol):
             self.users.take(user)
         return bool(self._user)
 
+    @property
+    def is_closed(self) -> bool:
+        return self._lost.done()
+
     async def peek(self, count: int) -> tuple[int, bytes] | None:
         if not await self._has(_LENGTH_BYTES):
             return None

@@ -19,7 +19,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
 from streamlog.kafka.codec import Message, MessageT
 from streamlog.kafka.share.state import ShareConsumer
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.queues.queues import Queues
 
@@ -64,6 +64,12 @@ class Request(Generic[MessageT]):
     share_consumer: ShareConsumer
     """For share groups: of the connection."""
     _methods: Mapping[str, tuple[str, UnaryHandler]]
+    over_quota: StreamlogError | None = None
+    """For Produce: the reason why none of its batches may be stored."""
+    record_bytes_max: int | None = None
+    """For Fetch and ShareFetch: a quota's limit. With 0 the answer must have no records."""
+    pause_ms: int = 0
+    """How long the client should pause, because a quota refused one of the native calls."""
 
     async def native(self, method: str, request: Protobuf, answer: type[ProtobufT]) -> ProtobufT:
         """Call a unary method of this node as the connection's user, under that method's rule.
@@ -74,7 +80,10 @@ class Request(Generic[MessageT]):
         try:
             data = await handler(replace(self.call, method=path), request.SerializeToString())
         except CallFailed as failed:
-            raise refusal_of(failed) or failed from None
+            refusal = refusal_of(failed)
+            if refusal is not None and refusal.reason is Reason.QUOTA_EXCEEDED:
+                self.pause_ms = refusal.retry_after_ms or 0
+            raise refusal or failed from None
         return answer.FromString(data)
 
 

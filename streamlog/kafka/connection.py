@@ -3,21 +3,24 @@
 Several Produce requests may be open, so that they wait for their commits together. Any other request
 runs alone, as in Kafka; so a connection holds at most one large answer.
 
-Invariant: a frame is read only after its length and its API were allowed, and its quota was waited for.
+Invariant: a frame is read only after its length and its API were allowed, except within the bounds of
+`look_ahead`. A request that waits for a quota holds none of the node's budgets for longer than a second.
 Invariant: after `close` no request begins and no answer leaves.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from replication.ports import CallFailed, Clock, FramedStream, UnaryHandler
 from replication.transport.tasks import TaskOwner, settled
 from streamlog.access.permit import UserPermit
+from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.access.session import Session
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.error_mapping import to_streamlog_error
@@ -26,7 +29,9 @@ from streamlog.kafka.api import AnyApi, CloseConnection, Request
 from streamlog.kafka.codec import Malformed
 from streamlog.kafka.frames import Frame
 from streamlog.kafka.handshake import Handshake
+from streamlog.kafka.look_ahead import LookAhead
 from streamlog.kafka.share.state import ShareConsumer
+from streamlog.kafka.throttle import Throttle
 from streamlog.model.access.rules import KAFKA_RULES, Callers, Rule, Usage
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
@@ -41,8 +46,6 @@ IDLE_MS: Final = 600_000
 """Clients expect this of a broker, and close theirs a minute earlier."""
 HOLD_MS: Final = 10_000
 """So long a frame may hold bytes of the node that others wait for."""
-_NEVER_THROTTLED: Final = ("Heartbeat", "JoinGroup", "SyncGroup")
-"""A wait would cost a member its partitions."""
 _OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"PR": "gRPC", b"GE": "HTTP"}
 """By their first bytes, which no allowed length begins with."""
 
@@ -60,6 +63,20 @@ class Shared:
     """From before a frame is read until the next may be; Produce has the broker's budget then."""
     answers: ByteBudget
     """That clients have not taken yet. While it is overdrawn no Fetch begins."""
+    read_ahead_bytes: Counter[str] = field(default_factory=Counter)
+    """By user: what its throttled connections have read ahead."""
+
+
+@dataclass(slots=True)
+class _Admitted:
+    """A request that may be read, and what its user's quota says about it."""
+
+    api: AnyApi
+    rule: Rule
+    throttle: Throttle | None
+    """None if no quota applies to the request."""
+    over_quota: StreamlogError | None = None
+    record_bytes_max: int | None = None
 
 
 class Connection:
@@ -71,6 +88,8 @@ class Connection:
         self.call, self.session = stream.call, session
         self._redirects, self._share_consumer = Redirects(), ShareConsumer()
         self._stream, self._handshake, self._shared = stream, handshake, shared
+        self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
+        self._throttle: Throttle | None = None
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
         self._tasks = TaskOwner(self.close)
         self._last: asyncio.Task[None] | None = None
@@ -88,14 +107,15 @@ class Connection:
         """Returns why the node ended it; nothing when the client did, or it was idle."""
         try:
             async with self._running:
-                while (start := await self._stream.peek(2)) is not None:
-                    await self._take(start[0], int.from_bytes(start[1]))
+                while (start := await self._frames.next_frame()) is not None:
+                    await self._take(*start)
                     if not self._user and self.session.user:
                         self._claim(self.session.user)
         except Exception as error:
             self._end = self._end or error
         finally:
             self._end = self._end or CloseConnection()
+            self._frames.discard()
             await self._tasks.stop()
         if isinstance(self._end, CloseConnection):
             return str(self._end)
@@ -126,39 +146,46 @@ class Connection:
 
     async def _take(self, size: int, key: int) -> None:
         """Returns when the next frame may be read."""
-        api, rule = await self._admitted(size, key)
-        overlaps = rule.usage is Usage.PRODUCE
+        admitted = await self._admitted(size, key)
+        api, usage, throttle = admitted.api, admitted.rule.usage, admitted.throttle
+        overlaps = usage is Usage.PRODUCE
         cost = max(size, self._open.limit // OPEN_REQUESTS_MAX)
         if overlaps:
-            await self.session.take(Usage.PRODUCE, size)
+            if throttle is not None:
+                self._is_handling = True
+                admitted.over_quota = await throttle.admit_produce(size)
+                self._is_handling = False
             await self._open.take(cost)
         elif self._last is not None:
             await settled(self._last)
-        if rule.usage is Usage.FETCH:
-            await self.session.take(Usage.FETCH, 0)
+        if usage is Usage.FETCH:
             await self._shared.answers.take(0, self._user)
         if size > SMALL_BYTES:
             await self._shared.requests.take(size, self._user)
         with self._holding(self._shared.requests, size):
             try:
-                frame = Frame.decoded(api.request, await self._stream.receive() or b"")
+                frame = Frame.decoded(api.request, await self._frames.receive())
             except Malformed as error:
                 raise CloseConnection(f"malformed {api.name} request: {error}") from None
             if overlaps:
                 begun = asyncio.Event()
-                work = self._overlap(api, rule, frame, cost, self._last, begun.set)
+                work = self._overlap(admitted, frame, cost, self._last, begun.set)
                 self._last = self._tasks.start(work, api.name)
                 await begun.wait()
                 return
             self._is_handling = True
-            answer = await self._handle(api, rule, frame, lambda: None)
+            if throttle is not None:
+                has_turn = await throttle.admit(usage, frame.body)
+                rate = throttle.quotas.rate(Usage.FETCH)
+                admitted.record_bytes_max = (rate or None) if has_turn else 0
+            answer = await self._handle(admitted, frame, lambda: None)
             self._is_handling = False
-        await self._send(rule, answer)
+        await self._send(admitted.rule, answer)
         if self._handshake.refusal:
             raise CloseConnection(self._handshake.refusal)
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
-    async def _admitted(self, size: int, key: int) -> tuple[AnyApi, Rule]:
+    async def _admitted(self, size: int, key: int) -> _Admitted:
         if other := _OTHER_PROTOCOLS.get(size.to_bytes(4)[:2]):
             raise CloseConnection(f"the client speaks {other}, and this listener does not")
         if (api := self._handshake.apis.get(key)) is None:
@@ -174,14 +201,19 @@ class Connection:
             raise CloseConnection(
                 f"{api.name} of {size} bytes, at most {size_max} are taken{setting}"
             )
-        if api.name not in _NEVER_THROTTLED:
-            await self.session.take(Usage.CALL, 1)
-        return api, rule
+        if rule.callers is Callers.ANYBODY or not self.session.has_quota:
+            return _Admitted(api, rule, None)
+        if self._throttle is None:
+            keys = {key for key, each in self._handshake.apis.items() if _keeps_alive(each)}
+            self._throttle = Throttle(self.session.quotas(), self._frames, keys, self._shared.clock)
+        if _keeps_alive(api):
+            self._throttle.has_member = True
+            return _Admitted(api, rule, None)
+        return _Admitted(api, rule, self._throttle)
 
     async def _overlap(
         self,
-        api: AnyApi,
-        rule: Rule,
+        admitted: _Admitted,
         frame: Frame,
         cost: int,
         before: asyncio.Task[None] | None,
@@ -190,18 +222,19 @@ class Connection:
         decoded = frame.elements * ELEMENT_BYTES
         self._open.overdraw(decoded)
         try:
-            answer = await self._handle(api, rule, frame, let_next_begin)
+            answer = await self._handle(admitted, frame, let_next_begin)
             let_next_begin()
             if before is not None:
                 await settled(before)
-            await self._send(rule, answer)
+            await self._send(admitted.rule, answer)
         except Exception as error:
             self.close(error)  # Now: the next answer must not leave in the place of this one.
         self._open.give(cost + decoded)
 
     async def _handle(
-        self, api: AnyApi, rule: Rule, frame: Frame, let_next_begin: Callable[[], None]
+        self, admitted: _Admitted, frame: Frame, let_next_begin: Callable[[], None]
     ) -> bytes | None:
+        api, rule = admitted.api, admitted.rule
         self._check_open()
         if rule.callers is not Callers.ANYBODY:
             self.session.verify()
@@ -216,6 +249,8 @@ class Connection:
             self._redirects,
             self._share_consumer,
             methods,
+            admitted.over_quota,
+            admitted.record_bytes_max,
         )
         try:
             with self._shared.counted(call.method[1:]):
@@ -232,6 +267,8 @@ class Connection:
             if api.refused is None:
                 raise
             response = api.refused(request, error)
+        if admitted.throttle is not None:
+            return _throttled_answer(admitted, frame, response, request.pause_ms)
         return None if response is None else frame.answer(response)
 
     async def _send(self, rule: Rule, answer: bytes | None) -> None:
@@ -242,7 +279,6 @@ class Connection:
             self._shared.answers.overdraw(len(answer), self._user)
         with self._holding(self._shared.answers, len(answer)):
             if rule.usage is Usage.FETCH:
-                await self.session.take(Usage.FETCH, len(answer))
                 self.session.verify()  # A long poll may outlast a token.
             self._check_open()
             await self._stream.send(answer)
@@ -262,3 +298,23 @@ class Connection:
     def _check_open(self) -> None:
         if self._end is not None:
             raise CloseConnection
+
+
+def _keeps_alive(api: AnyApi) -> bool:
+    return f"/{SERVICE}/{api.name}" in KEEP_ALIVE_METHODS
+
+
+def _throttled_answer(
+    admitted: _Admitted, frame: Frame, response: Any, least_pause_ms: int
+) -> bytes | None:
+    """Charge the records of a response, and tell the client how long to pause."""
+    throttle, usage = admitted.throttle, admitted.rule.usage
+    assert throttle is not None
+    if usage is Usage.FETCH:
+        partitions = (each for topic in response.responses for each in topic.partitions)
+        if size_bytes := sum(len(each.records or b"") for each in partitions):
+            throttle.charge(usage, size_bytes)
+    pause_ms = max(throttle.pause_ms(usage), least_pause_ms)
+    if hasattr(response, "throttle_time_ms"):
+        response.throttle_time_ms = pause_ms
+    return None if response is None else frame.answer(response)

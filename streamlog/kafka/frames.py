@@ -15,10 +15,14 @@ from typing import Final
 
 from streamlog.kafka.codec import Malformed, Message, Reader, encode
 from streamlog.kafka.messages.api_versions import ApiVersionsRequest
+from streamlog.kafka.messages.produce import ProduceRequest
 
 CLIENT_ID_BYTES_MAX: Final = 255
 """The rest is dropped."""
+PRODUCE_START_BYTES: Final = 33 << 10
+"""Enough for the longest client id, and for what `produce_terms` reads behind it."""
 _HEADER: Final = struct.Struct(">hhih")
+_TERMS: Final = struct.Struct(">hi")
 
 
 @dataclass(slots=True)
@@ -54,6 +58,24 @@ class Frame:
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
         header = self.correlation_id.to_bytes(4, signed=True) + bytes(has_tags)
         return encode(response, version, header)
+
+
+def produce_terms(start: bytes) -> tuple[int, int]:
+    """Return `acks` and `timeout_ms` from the start of a Produce frame, or (-1, 0) if it has none."""
+    reader = Reader(start)
+    try:
+        _, version, _, size = _HEADER.unpack(reader.take(_HEADER.size))
+        reader.take(max(size, 0))
+        if version in ProduceRequest.FLEXIBLE:
+            reader.skip_tagged_fields()
+            id_size = reader.varint() - 1
+        else:
+            id_size = int.from_bytes(reader.take(2), signed=True)
+        reader.take(max(id_size, 0))  # The transactional id.
+        acks, timeout_ms = _TERMS.unpack(reader.take(_TERMS.size))
+    except Malformed:
+        return -1, 0
+    return acks, timeout_ms
 
 
 def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:

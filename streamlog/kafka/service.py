@@ -90,7 +90,7 @@ class KafkaService:
         handshake = Handshake(
             self._apis, session, access.logins, shared.clock, self._refused, tls=tls
         )
-        framed = stream if isinstance(stream, FramedStream) else _ReadAhead(stream)
+        framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)
         connection = Connection(framed, session, handshake, shared)
         self._connections[connection] = None
         if session.must_log_in:
@@ -131,15 +131,18 @@ class KafkaService:
                 connection.close(error)
 
 
-class _ReadAhead:
+class _WholeFrames:
     """`FramedStream` on a network that carries whole messages, as the simulated one."""
 
     def __init__(self, stream: ServerStream) -> None:
         self._stream, self.call, self.send = stream, stream.call, stream.send
         self._next: bytes | None = None
+        self.is_closed = False
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
-        self._next = await self._stream.receive()
+        if self._next is None and not self.is_closed:
+            self._next = await self._stream.receive()
+            self.is_closed = self._next is None
         return None if self._next is None else (len(self._next), self._next[:count])
 
     def claim(self, user: str) -> bool:

@@ -47,12 +47,15 @@ class Call:
         """Of a queue."""
         return f"{self.origin}/{ACCOUNT}/{name}"
 
-    async def queue(self, *, cached: bool = False) -> Resource:
-        """That of QueueUrl, else of the request's path."""
+    def queue_name(self) -> str:
+        """Return the name in QueueUrl, or else in the request's path."""
         if not (url := self.parameters.text("QueueUrl") or self.path.strip("/")):
             raise missing("QueueUrl")
-        name = url.rstrip("/").rpartition("/")[2]
-        if (queue := await self.store.find(SQS, name, cached=cached)) is None:
+        return url.rstrip("/").rpartition("/")[2]
+
+    async def queue(self, *, cached: bool = False) -> Resource:
+        """Return the queue that the request names."""
+        if (queue := await self.store.find(SQS, self.queue_name(), cached=cached)) is None:
             raise no_queue()
         return queue
 

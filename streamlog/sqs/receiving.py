@@ -31,7 +31,7 @@ from streamlog.sqs.messages import (
 from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.queues import config_of, number
-from streamlog.sqs.resources import ACCOUNT, SQS, Resource
+from streamlog.sqs.resources import ACCOUNT, SQS, Resource, stored_name
 from streamlog.sqs.store import Store, now_ms, sequence_number
 
 EXPIRED_S: Final = 1.0
@@ -116,7 +116,7 @@ def _told(
     }
     return {
         "MessageId": id_,
-        "ReceiptHandle": _handle(queue, now_ms().to_bytes(8) + delivery.receipt),
+        "ReceiptHandle": _handle(queue.stored_name, now_ms().to_bytes(8) + delivery.receipt),
         "Body": body,
         "MD5OfBody": md5_of(body.encode()),
         "Attributes": {k: v for k, v in known.items() if v and {"All", k} & system} or None,
@@ -130,12 +130,12 @@ def _value(attribute: Attribute) -> Result:
     return {name: attribute.text, "DataType": attribute.type}
 
 
-def _handle(queue: Resource, content: bytes) -> str:
-    checksum = crc32(queue.stored_name.encode() + content)
+def _handle(queue: str, content: bytes) -> str:
+    checksum = crc32(queue.encode() + content)
     return "A" + urlsafe_b64encode(checksum.to_bytes(4) + content).decode()  # Never a "-" first.
 
 
-def _receipt(queue: Resource, given: Parameters) -> tuple[bytes, int]:
+def _receipt(queue: str, given: Parameters) -> tuple[bytes, int]:
     """And when it was received."""
     handle = given.required("ReceiptHandle")
     with suppress(ValueError):
@@ -148,24 +148,35 @@ def _receipt(queue: Resource, given: Parameters) -> tuple[bytes, int]:
     )
 
 
-async def _delete(
-    call: Call, queue: Resource, receipts: Sequence[tuple[bytes, int]]
-) -> list[Result]:
+async def _queue_of_handles(call: Call) -> str:
+    """Return the stored name of the request's queue.
+
+    A valid handle proves the name. The cluster is then not asked, because a quota could delay that.
+    """
+    queue = stored_name(SQS, call.queue_name())
+    for given in call.parameters.structures("Entries")[:BATCH_MAX] or [call.parameters]:
+        with suppress(AwsError):
+            _receipt(queue, given)
+            return queue
+    return (await call.queue(cached=True)).stored_name
+
+
+async def _delete(call: Call, queue: str, receipts: Sequence[tuple[bytes, int]]) -> list[Result]:
     """As at AWS, a handle that is not the newest is taken, and deletes nothing."""
-    return [{} for _ in await call.store.receipts.ack(queue.stored_name, [r for r, _ in receipts])]
+    return [{} for _ in await call.store.receipts.ack(queue, [r for r, _ in receipts])]
 
 
 async def _delete_message(call: Call) -> Result:
-    queue = await call.queue(cached=True)
+    queue = await _queue_of_handles(call)
     return only(await _delete(call, queue, [_receipt(queue, call.parameters)]))
 
 
 async def _delete_message_batch(call: Call) -> Result:
-    queue = await call.queue(cached=True)
+    queue = await _queue_of_handles(call)
     return await call.batch(call.entries(), partial(_receipt, queue), partial(_delete, call, queue))
 
 
-def _lease(queue: Resource, given: Parameters) -> tuple[bytes, int]:
+def _lease(queue: str, given: Parameters) -> tuple[bytes, int]:
     receipt, received_ms = _receipt(queue, given)
     if (lease_s := given.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
         raise missing("VisibilityTimeout")
@@ -176,21 +187,21 @@ def _lease(queue: Resource, given: Parameters) -> tuple[bytes, int]:
 
 
 async def _extend(
-    call: Call, queue: Resource, leases: Sequence[tuple[bytes, int]]
+    call: Call, queue: str, leases: Sequence[tuple[bytes, int]]
 ) -> list[Result | Failure]:
     why = "Message does not exist or is not available for visibility timeout change."
     names = {"lease_ended": "MessageNotInflight", "gone": "InvalidParameterValue"}
-    outcomes = await call.store.receipts.extend(queue.stored_name, leases)
+    outcomes = await call.store.receipts.extend(queue, leases)
     return [{} if each == "ok" else AwsError(names[each], why) for each in outcomes]
 
 
 async def _change_visibility(call: Call) -> Result:
-    queue = await call.queue(cached=True)
+    queue = await _queue_of_handles(call)
     return only(await _extend(call, queue, [_lease(queue, call.parameters)]))
 
 
 async def _change_visibility_batch(call: Call) -> Result:
-    queue = await call.queue(cached=True)
+    queue = await _queue_of_handles(call)
     return await call.batch(call.entries(), partial(_lease, queue), partial(_extend, call, queue))
 
 

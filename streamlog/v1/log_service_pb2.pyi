@@ -173,10 +173,12 @@ class ProduceEntry(_message.Message):
     def __init__(self, request_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.RecordBatch, _Mapping]] = ...) -> None: ...
 
 class ProduceRequest(_message.Message):
-    __slots__ = ("entries",)
+    __slots__ = ("entries", "report_throttling")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    REPORT_THROTTLING_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[ProduceEntry]
-    def __init__(self, entries: _Optional[_Iterable[_Union[ProduceEntry, _Mapping]]] = ...) -> None: ...
+    report_throttling: bool
+    def __init__(self, entries: _Optional[_Iterable[_Union[ProduceEntry, _Mapping]]] = ..., report_throttling: bool = ...) -> None: ...
 
 class ProduceResult(_message.Message):
     __slots__ = ("request_id", "base_offset", "append_time_ms", "leader_term", "log_start_offset", "duplicate", "error", "offsets")
@@ -199,10 +201,12 @@ class ProduceResult(_message.Message):
     def __init__(self, request_id: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., log_start_offset: _Optional[int] = ..., duplicate: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
-    __slots__ = ("results",)
+    __slots__ = ("results", "throttled_ms")
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    THROTTLED_MS_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedCompositeFieldContainer[ProduceResult]
-    def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ...) -> None: ...
+    throttled_ms: int
+    def __init__(self, results: _Optional[_Iterable[_Union[ProduceResult, _Mapping]]] = ..., throttled_ms: _Optional[int] = ...) -> None: ...
 
 class FetchPartition(_message.Message):
     __slots__ = ("topic_id", "partition", "offset", "session_epoch", "max_bytes")

@@ -4,11 +4,12 @@ import asyncio
 import subprocess
 from contextlib import ExitStack, closing
 
+import grpc
 import pytest
 from botocore.exceptions import ClientError
 
 from streamlog.cli.node.local_cluster import LocalCluster
-from streamlog.client import Acl, Operation, ResourceType
+from streamlog.client import Acl, Operation, Quota, ResourceType
 from streamlog.client.sync import Admin
 from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
 from tests.fakes.node_processes import until
@@ -166,3 +167,22 @@ def test_it_does_not_start_and_says_why(site, options, words):
     assert done.returncode
     assert done.stderr.startswith("error: ")
     assert words in done.stderr
+
+
+def test_a_user_over_its_quota_extends_and_deletes_its_messages(site):
+    url = site.sqs.create_queue(QueueName="slow")["QueueUrl"]
+    site.sqs.send_message(QueueUrl=url, MessageBody="x")
+    (message,) = site.sqs.receive_message(QueueUrl=url, WaitTimeSeconds=20)["Messages"]
+    rights = (Operation.READ, GROUP, "sqs.slow"), (Operation.READ, TOPIC, "sqs.slow")
+    worker, token = site.user("slow", *rights)
+    site.admin.alter_access(put=[Quota("slow", calls_per_second=1)])
+    trust = grpc.ssl_channel_credentials(site.node.ca_file.read_bytes())
+    with grpc.secure_channel(site.node.bootstrap, trust) as channel:
+        fetch = channel.stream_stream("/streamlog.v1.LogService/Fetch")
+        for _ in range(200):  # Each stream adds a second to the user's debt.
+            assert not list(fetch(iter(()), metadata=(("authorization", f"Bearer {token}"),)))
+    handle = {"QueueUrl": url, "ReceiptHandle": message["ReceiptHandle"]}
+    assert code(worker.change_message_visibility, VisibilityTimeout=60, **handle) is None
+    entries = [{"Id": "1", "ReceiptHandle": message["ReceiptHandle"]}]
+    assert worker.delete_message_batch(QueueUrl=url, Entries=entries)["Successful"]
+    assert site.admin.describe_queue("sqs.slow").leased == 0

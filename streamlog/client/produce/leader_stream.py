@@ -22,13 +22,14 @@ from streamlog.client.produce.batch_builder import entry_parts
 from streamlog.client.produce.partition_queue import Batch, PartitionQueue
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import ClientStream, Clock, TransportError
-from streamlog.v1.log_service_pb2 import ProduceResponse, ProduceResult
+from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse, ProduceResult
 
 UNANSWERED_BATCHES_MAX: Final = 64
 """At one leader. More would only queue there; here they go on filling while they wait."""
 MESSAGE_BYTES_WANTED: Final = 1024 * 1024
 """A message is closed at this size, so that results of its first batches do not wait for all."""
 ENTRY_OVERHEAD_BYTES: Final = 64
+_REPORT_THROTTLING: Final = ProduceRequest(report_throttling=True).SerializeToString()
 
 
 class StreamOwner(Protocol):
@@ -42,6 +43,10 @@ class StreamOwner(Protocol):
 
     def on_result(self, batch: Batch, result: ProduceResult) -> None:
         """A result came."""
+        ...
+
+    def on_throttled(self, address: str, throttled_ms: int) -> None:
+        """The leader at this address has held the producer back for a quota."""
         ...
 
     def on_lost(self, batches: Sequence[Batch], error: ClientError) -> None:
@@ -66,7 +71,7 @@ class _OpenStream:
         self.unanswered: dict[int, Batch] = {}
         self.unanswered_bytes = 0
         self.advanced_ms = -math.inf
-        """When the oldest request was last answered."""
+        """When the oldest request was last answered, or the leader last reported throttling."""
         self.lost = False
 
     @property
@@ -181,13 +186,13 @@ class LeaderStream:
             self._next_request_id += 1
             head, payload = entry_parts(batch, request_id)
             if parts and size_bytes + len(head) + len(payload) > stream.limits.message_bytes_max:
-                messages.append(b"".join(parts))
+                messages.append(b"".join([*parts, _REPORT_THROTTLING]))
                 parts.clear()
             parts += (head, payload)
             size_bytes += len(head) + len(payload)
             stream.unanswered[request_id] = batch
             stream.unanswered_bytes += len(payload)
-        return [*messages, b"".join(parts)] if parts else []
+        return [*messages, b"".join([*parts, _REPORT_THROTTLING])] if parts else []
 
     # Receiving -----------------------------------------------------------------------------
 
@@ -202,7 +207,9 @@ class LeaderStream:
             if batch is not None:
                 stream.unanswered_bytes -= len(batch.payload or b"")
                 self._owner.on_result(batch, result)
-        if oldest not in stream.unanswered:
+        if response.throttled_ms:
+            self._owner.on_throttled(self.address, response.throttled_ms)
+        if response.throttled_ms or oldest not in stream.unanswered:
             stream.advanced_ms = self._clock.monotonic_ms()
         if self._ready:
             self._wake.set()

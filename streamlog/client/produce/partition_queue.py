@@ -100,6 +100,8 @@ class Batch:
     attempts: int = 0
     identity_resets: int = 0
     sent_ms: float = 0.0
+    throttled_ms: float = 0.0
+    """How long a quota has held it back. This time does not count toward the delivery timeout."""
     outstanding: bool = False
     indefinite: bool = False
     resolved: bool = False

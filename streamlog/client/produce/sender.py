@@ -264,6 +264,15 @@ class Sender:
         else:
             self.pump(queue)
 
+    def on_throttled(self, address: str, throttled_ms: int) -> None:
+        """Give every batch for this leader as much more time as a quota has taken from it."""
+        now_ms = self._clock.monotonic_ms()
+        for batch in self.accumulator.unresolved():
+            queue = batch.queue
+            if self._metadata.leader_address(queue.topic_id, queue.partition) == address:
+                age_ms = now_ms - batch.created_ms
+                batch.throttled_ms = min(age_ms, batch.throttled_ms + throttled_ms)
+
     def on_lost(self, batches: Sequence[Batch], error: ClientError) -> None:
         """A stream ended; nobody knows what became of these."""
         due = [batch.queue for batch in batches if batch.queue.on_failed(batch, error)]
@@ -450,9 +459,11 @@ class Sender:
             await asyncio.sleep(period_ms / 1000)
             now_ms = self._clock.monotonic_ms()
             for batch in self.accumulator.unresolved():
-                if now_ms - batch.created_ms < self._policy.delivery_timeout_ms:
+                overdue_ms = now_ms - batch.created_ms - self._policy.delivery_timeout_ms
+                if overdue_ms < 0:
                     break
-                self._expire(batch)
+                if overdue_ms >= batch.throttled_ms:
+                    self._expire(batch)
             for stream in self._streams.values():
                 since_ms = stream.stalled_since_ms()
                 if since_ms is not None and now_ms - since_ms >= self._policy.request_timeout_ms:

@@ -7,6 +7,7 @@ Invariants:
 - Only the first batch of an answer may exceed `max_bytes`, the request's or its partition's.
 - A request that waits holds no records, and runs no code while its partitions are idle.
 - A follower tells no lower high watermark than the leader had when the request came.
+- A request that is over a quota gets no records, but the true bounds and errors of its partitions.
 - The right to read is checked when the answer is made.
 """
 
@@ -89,7 +90,10 @@ class _Poll:
         self._watched: dict[Partition, _Cursor] = {}
         self._changed = asyncio.Event()
         self._room_bytes = min(body.max_bytes, RESPONSE_BYTES_MAX)
-        self._min_bytes = body.min_bytes
+        self._is_over_quota = request.record_bytes_max == 0
+        if request.record_bytes_max:
+            self._room_bytes = min(self._room_bytes, request.record_bytes_max)
+        self._min_bytes = 0 if self._is_over_quota else body.min_bytes
         """0 once there is an error or a redirect to tell, or a batch that does not fit."""
         self._size_bytes = self._turn_bytes = 0
         self.has_dropped = False
@@ -183,7 +187,7 @@ class _Poll:
             has_more = (
                 partition.has_more(Offset(cursor.offset)) and cursor.offset < partition.data_end
             )
-            if self._is_redirected(partition, cursor) or not has_more:
+            if self._is_redirected(partition, cursor) or not has_more or self._is_over_quota:
                 return
             room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
             # A batch that is read and does not fit is read in vain, so the last half is not filled.

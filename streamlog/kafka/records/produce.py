@@ -4,6 +4,8 @@ Invariants:
 - A connection's batches are proposed in the order they came; only the waits for commits overlap.
 - Whatever `acks` says, success is told only of what a majority has fsynced.
 - A batch that may be stored after all is answered REQUEST_TIMED_OUT, which says so to every client.
+- A batch that a quota refuses is answered NOT_ENOUGH_REPLICAS. Every client repeats the request after
+  it, and knows that nothing was stored. Few would after THROTTLING_QUOTA_EXCEEDED.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from streamlog.kafka.records.batches import draft_of, validated
 from streamlog.kafka.records.leaders import find_topic
 from streamlog.model.batch import BatchDraft
 from streamlog.model.cluster_version import KAFKA, version_needed
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
@@ -41,6 +43,7 @@ _RETRIED: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.REQUEST_TIMED_OUT,
     ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
 )
 
 Answer = PartitionProduceResponse
@@ -99,7 +102,7 @@ class Producers:
         try:
             commits = []
             for count, entry in enumerate(entries, start=1):
-                if commit := await self._propose(request.call, entry, received_ms):
+                if commit := await self._propose(request, entry, received_ms):
                     commits.append(commit)
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
@@ -111,16 +114,19 @@ class Producers:
             budget.give(size_bytes, user)
 
     async def _propose(
-        self, call: Call, entry: Entry, received_ms: float
+        self, request: Request[ProduceRequest], entry: Entry, received_ms: float
     ) -> asyncio.Future[None] | None:
         """The answer is filled in by the time that the future, if there is one, is done."""
-        parts, (name, batch, answer) = self._parts, entry
+        parts, call, (name, batch, answer) = self._parts, request.call, entry
         try:
             topic = find_topic(parts, call, name)
             check_not_internal(name)
             draft = draft_of(batch, topic.topic_id, answer.index)
             before = self._follow(call, draft, answer) if draft.has_producer else None
             partition = parts.broker.partitions.find_leader(topic.topic_id, answer.index)
+            if request.over_quota is not None:
+                self._refuse(answer, request.over_quota)
+                return None
             draft = await validated(draft, topic.config, parts.worker)
             append = partition.append(
                 draft, expected_end_offset=None, append_time_ms=self._stamp(draft, topic.config)
@@ -179,6 +185,8 @@ def _code(error: StreamlogError, before: Answer | None) -> int:
     """A gap that a retry will fill is not told as one: librdkafka would send all open batches under a
     new epoch, the stored ones too. A producer that the log has forgotten, or whose topic was made anew,
     must raise its epoch. None is told of a "duplicate" older than the window: that means success."""
+    if error.reason is Reason.QUOTA_EXCEEDED:
+        return ErrorCode.NOT_ENOUGH_REPLICAS
     if (expected := error.metadata.get("expected_sequence")) is None:
         return code_of(error)
     if before and before.error_code in (*_RETRIED, ErrorCode.UNKNOWN_PRODUCER_ID):

@@ -152,7 +152,7 @@ async def _receive(
     parts: Parts, request: Request[share_fetch.ShareFetchRequest], wanted: dict[int, list[int]]
 ) -> pb.ReceiveResponse:
     body, call = request.body, request.call
-    if not wanted or min(body.max_records, body.max_bytes) <= 0:
+    if not wanted or min(body.max_records, body.max_bytes) <= 0 or request.record_bytes_max == 0:
         return pb.ReceiveResponse()
     asked = pb.ReceiveRequest(
         queue=body.group_id,

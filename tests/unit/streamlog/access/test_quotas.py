@@ -6,9 +6,13 @@ from typing import Any
 
 import pytest
 
+from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed
+from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.cluster.calls import refusal_of
 from streamlog.model.access.entries import Quota
+from streamlog.model.access.rules import KAFKA_RULES, RULES, Usage
+from tests.fakes.queue_world import QueueWorld
 from tests.fakes.raw_client import good_batch
 
 VALUE = Random(1).randbytes(10_000)
@@ -107,3 +111,50 @@ def test_calls_wait_a_second_and_are_refused_then(world, quota, rate, method, fi
     )
     world.run(61)
     assert not world.parts(1).access.quotas._buckets
+
+
+def test_a_member_joins_while_its_user_is_over_the_quota(world):
+    world.topic("t")
+    token = world.user("alice", "READ topic t", "READ group g")
+    world.call("FindCoordinator", world.admin, group="g")
+    world.run(3)
+    world.alter(Quota("alice", calls_per_second=1))
+    world.parts(1).access.quotas.charge("alice", Usage.CALL, 1_000)
+    assert world.outcome("ListTopics", token) == "QUOTA_EXCEEDED"
+    began = world.scheduler.now
+    world.call("Handshake", token, min_protocol_version=1, max_protocol_version=1)
+    assert world.call("FindCoordinator", token, group="g").leader_address
+    join = {"group": "g", "member_id": "m", "topics": ["t"]}
+    assert world.open("Membership", token).ask(join=join).assignment.member_epoch
+    assert world.scheduler.now - began < 0.2
+
+
+def test_a_worker_over_its_quota_settles_at_once_and_its_long_polls_are_empty():
+    with silence():
+        world = QueueWorld()
+        world.create()
+        world.send(*[{"value": VALUE}] * 3)
+        token = world.user("alice", "READ topic t", "READ group q")
+        world.alter(Quota("alice", calls_per_second=1, fetch_bytes_per_second=500))
+
+        def receive(wait_ms):
+            return world.call("Receive", token, queue="q", wait_ms=wait_ms).messages
+
+        (message,) = receive(5_000)
+        began = world.scheduler.now
+        for kind in ["EXTEND"] * 10 + ["ACK"]:
+            settlement = {"disposition": f"DISPOSITION_{kind}", "receipts": [message.receipt]}
+            world.call("Settle", token, queue="q", settlements=[settlement])
+        assert world.scheduler.now - began < 1
+        assert world.status().totals.acknowledged == 1
+        assert world.outcome("Receive", token, queue="q") == "QUOTA_EXCEEDED"
+        assert not receive(5_000)
+        assert 6 < world.scheduler.now - began < 7
+        assert [each.deliveries for each in receive(30_000)] == [1]
+        assert 19 < world.scheduler.now - began < 21
+        world.dispose()
+
+
+def test_the_methods_that_no_quota_holds_back_exist():
+    methods = {f"/{service}/{name}" for service, rules in RULES.items() for name in rules}
+    assert methods | {f"/Kafka/{name}" for name in KAFKA_RULES} >= KEEP_ALIVE_METHODS

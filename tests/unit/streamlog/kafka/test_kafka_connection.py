@@ -157,17 +157,26 @@ def test_a_large_request_is_held_only_while_nobody_waits(make):
     assert holder.answer() is None
 
 
+def stalled_sockets(initialize):
+    """The client takes no large answer, so that its socket stays full."""
+
+    def initialized(frames, stream):
+        initialize(frames, stream)
+        frames.send = lambda data: asyncio.Event().wait() if data[50_000:] else stream.send(data)
+
+    return initialized
+
+
 def test_answers_that_wait_do_not_hold_up_the_fetches_of_other_users(make, monkeypatch):
     monkeypatch.setattr(service, "ANSWER_BYTES_MAX", 70_000)
+    frames = service._WholeFrames
+    monkeypatch.setattr(frames, "__init__", stalled_sockets(frames.__init__))
     world = make()
-    key = world.user("ann")
-    world.alter(Quota("ann", fetch_bytes_per_second=100))
-    first, second = world.kafka(token=key), world.kafka(token=key)
-    second.send(FetchRequest(max_wait_ms=2_000, min_bytes=100_000))
-    assert first.ask(FetchRequest(max_wait_ms=1_000, min_bytes=100_000))
+    stalled = world.kafka(token=world.user("ann"))
+    stalled.send(FetchRequest(min_bytes=100_000))
     world.run(2)
     assert world.kafka(token=world.admin).ask(FetchRequest())
-    assert not second.closed
+    assert (stalled.answers, stalled.closed) == ([], False)
 
 
 def test_idle_connections_are_closed(make, monkeypatch):

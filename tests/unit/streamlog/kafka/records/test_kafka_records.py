@@ -16,7 +16,6 @@ from streamlog.kafka.messages.list_offsets import (
 from streamlog.kafka.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from streamlog.kafka.records.offsets import EARLIEST, LATEST, MAX_TIMESTAMP
 from streamlog.kafka.topic_ids import NO_UUID, uuid_of
-from streamlog.model.access.entries import Quota
 from streamlog.model.cluster_version import KAFKA
 from streamlog.v1.log_service_pb2 import OFFSET_SPEC_RECORD
 from tests.fakes.closed_world import acl
@@ -369,13 +368,3 @@ def test_rights_also_when_they_are_revoked_during_a_long_poll(world):
     assert world.produce(batch()).error_code == 0
     found = fetched(reader.answer())
     assert (found.error_code, found.high_watermark, found.records) == (denied, -1, b"")
-
-
-def test_quotas(world):
-    world.client = world.another(world.user("slow", "ALL topic t"))
-    world.alter(Quota("slow", produce_bytes_per_second=10_000, fetch_bytes_per_second=10_000))
-    for body in (producing(batch([Event(bytes(10_000))])), fetching(0, each=1)):
-        began = world.scheduler.now
-        for _ in range(6):
-            assert world.client.ask(body)
-        assert 3.5 < world.scheduler.now - began < 6

@@ -10,6 +10,7 @@ from streamlog.kafka.messages.metadata import MetadataRequest
 from streamlog.kafka.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from streamlog.kafka.share import sessions
 from streamlog.kafka.share.acknowledgements import ACCEPT, REJECT, RELEASE
+from streamlog.model.access.entries import Quota
 from streamlog.queues.core.open_messages import READ_AHEAD
 from tests.fakes.closed_world import acl
 from tests.fakes.kafka_batches import BASE_MS, Event, read_batches
@@ -103,6 +104,24 @@ def test_the_first_member_makes_the_queue_and_it_begins_at_the_end(world):
     assert (world.status().totals.acknowledged, world.status().leased) == (1, 1)
     world.topic("later")
     assert (a.beat(), a.epoch, world.topics()) == ([2, 1], 2, ["t", "later"])
+
+
+def test_a_quota_holds_back_new_records_and_never_an_acknowledgement(world):
+    a = Member(world)
+    a.beat("t")
+    world.fill(*[bytes(20_000)] * 4)
+    world.alter(Quota("admin", fetch_bytes_per_second=1_000, calls_per_second=1))
+    began_s = world.scheduler.now
+    first, second = a.fetch(count=2)
+    assert a.answer.throttle_time_ms == 1_000
+    assert not a.fetch((first, first, [ACCEPT]))
+    assert a.acknowledge((second, second, [ACCEPT])) == 0
+    assert world.scheduler.now - began_s < 0.5
+    assert (world.status().totals.acknowledged, world.status().leased) == (2, 0)
+    while not a.fetch():
+        assert a.answer.error_code == 0
+    assert 38 < world.scheduler.now - began_s < 42
+    assert [*a.deliveries.values()] == [1, 1]
 
 
 def test_a_member_makes_a_deleted_queue_anew(world):

@@ -1,0 +1,77 @@
+"""Holds one gRPC stream to its user's quotas.
+
+A producer cannot tell a node that holds it back from a node that is dead. So a Produce stream that asks
+for it (`report_throttling`) is told how long it was held, and its client extends its timeouts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from replication.ports import ServerStream
+from replication.transport.tasks import end
+from streamlog.access.quotas import Quotas
+from streamlog.model.access.rules import Usage
+from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse
+
+PRODUCE: Final = "/streamlog.v1.LogService/Produce"
+REPORT_MS: Final = 500
+
+
+class StreamThrottle:
+    """Delays the messages of one stream. It never refuses one."""
+
+    def __init__(self, stream: ServerStream, user: str, usage: Usage, quotas: Quotas) -> None:
+        self._stream, self._user, self._usage, self._quotas = stream, user, usage, quotas
+        self._unreported_ms = 0.0
+        self._sending = asyncio.Lock()
+        """The handler sends its results from another task, and gRPC takes one message at a time."""
+
+    async def admit(self, request: bytes) -> None:
+        """Wait until a request that has arrived may be handled."""
+        if self._usage is Usage.CALL or not self._quotas.apply_to(self._user):
+            return
+        size_bytes = len(request) if self._usage is Usage.PRODUCE else 0
+        for usage, amount in ((Usage.CALL, 1), (Usage.PRODUCE, size_bytes)):
+            if amount and not self._quotas.take_now(self._user, usage, amount):
+                take = self._take_reporting if self._wants_reports(request) else self._take
+                await take(usage, amount)
+
+    async def wait_to_send(self, response: bytes) -> None:
+        """Wait until a response may leave."""
+        if self._usage is Usage.FETCH and self._quotas.apply_to(self._user):
+            await self._take(Usage.FETCH, len(response))
+
+    async def send(self, response: bytes) -> None:
+        """Send a response, but not in the middle of a report."""
+        async with self._sending:
+            await self._stream.send(response)
+
+    def _wants_reports(self, request: bytes) -> bool:
+        with suppress(DecodeError):  # The handler refuses it.
+            if self._stream.call.method == PRODUCE:
+                return ProduceRequest.FromString(request).report_throttling
+        return False
+
+    async def _take(self, usage: Usage, amount: int) -> None:
+        await self._quotas.take(self._user, usage, amount)
+
+    async def _take_reporting(self, usage: Usage, amount: int) -> None:
+        now_s = asyncio.get_running_loop().time
+        taking, counted_s = asyncio.ensure_future(self._take(usage, amount)), now_s()
+        try:
+            while not taking.done():
+                await asyncio.wait([taking], timeout=(1 + REPORT_MS - self._unreported_ms) / 1_000)
+                before_s, counted_s = counted_s, now_s()
+                self._unreported_ms += 1_000 * (counted_s - before_s)
+                if self._unreported_ms >= REPORT_MS:
+                    report = ProduceResponse(throttled_ms=round(self._unreported_ms))
+                    self._unreported_ms = 0
+                    await self.send(report.SerializeToString())
+            taking.result()
+        finally:
+            await end(taking)

@@ -1,0 +1,98 @@
+"""Reads ahead on a connection whose current request waits for a quota.
+
+Kafka's protocol answers requests in order, so a heartbeat would wait for every request before it.
+Reading ahead shows whether such a request has arrived, and how long each request has been waiting.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Container
+from typing import Final
+
+from replication.ports import Clock, FramedStream
+
+CONNECTION_BYTES_MAX: Final = 4 << 20
+USER_BYTES_MAX: Final = 32 << 20
+"""The most that all connections of one user have read ahead at a node."""
+FRAME_OVERHEAD_BYTES: Final = 256
+
+
+class LookAhead:
+    """The incoming frames of one connection. It reads ahead only while `finds` runs."""
+
+    def __init__(self, stream: FramedStream, clock: Clock, bytes_by_user: Counter[str]) -> None:
+        """All connections of a node share `bytes_by_user`."""
+        self._stream, self._clock, self._bytes_by_user = stream, clock, bytes_by_user
+        self._frames: deque[tuple[bytes, float]] = deque()
+        """The frames that were read ahead, each with the time when it arrived."""
+        self._user, self._size_bytes = "", 0
+        self.idle_ms = 0.0
+        """How long `next_frame` last waited for the client."""
+
+    @property
+    def is_closed(self) -> bool:
+        """The client has gone. What it sent before can still be read."""
+        return self._stream.is_closed
+
+    @property
+    def arrived_ms(self) -> float:
+        """When the next frame arrived, as far as that is known."""
+        return self._frames[0][1] if self._frames else self._clock.monotonic_ms()
+
+    async def next_frame(self) -> tuple[int, int] | None:
+        """Wait for a frame. Return its size and API key, or None if the client has gone."""
+        began_ms = self._clock.monotonic_ms()
+        start = await self.peek(2)
+        self.idle_ms = self._clock.monotonic_ms() - began_ms
+        return start and (start[0], int.from_bytes(start[1]))
+
+    async def peek(self, count: int) -> tuple[int, bytes] | None:
+        """Return the size and the first `count` bytes of the next frame."""
+        if self._frames:
+            frame, _ = self._frames[0]
+            return len(frame), frame[:count]
+        return await self._stream.peek(count)
+
+    async def receive(self) -> bytes:
+        """Take the next frame."""
+        if not self._frames:
+            return await self._stream.receive() or b""
+        frame, _ = self._frames.popleft()
+        self._count(-len(frame) - FRAME_OVERHEAD_BYTES)
+        return frame
+
+    async def finds(self, keys: Container[int], user: str) -> bool:
+        """Read ahead until a frame has one of these API keys, and then return True.
+
+        Returns False when there is no room for more, or the client has gone. Cancelling loses nothing.
+        """
+        self._user = user
+        while (start := await self._stream.peek(2)) is not None:
+            if int.from_bytes(start[1]) in keys:
+                return True  # It stays in the stream, so the next call finds it again.
+            cost = start[0] + FRAME_OVERHEAD_BYTES
+            if (
+                self._size_bytes + cost > CONNECTION_BYTES_MAX
+                or self._bytes_by_user[user] + cost > USER_BYTES_MAX
+            ):
+                return False
+            self._count(cost)
+            try:
+                frame = await self._stream.receive() or b""
+            except BaseException:
+                self._count(-cost)
+                raise
+            self._frames.append((frame, self._clock.monotonic_ms()))
+        return False
+
+    def discard(self) -> None:
+        """Drop what was read ahead, because the connection has ended."""
+        self._frames.clear()
+        self._count(-self._size_bytes)
+
+    def _count(self, size_bytes: int) -> None:
+        self._size_bytes += size_bytes
+        self._bytes_by_user[self._user] += size_bytes
+        if not self._bytes_by_user[self._user]:
+            del self._bytes_by_user[self._user]

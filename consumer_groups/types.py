@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, NewType
+from typing import Final, NamedTuple, NewType
 
 GroupName = NewType("GroupName", str)
 MemberId = NewType("MemberId", str)
@@ -41,6 +41,13 @@ class TopicPartition(NamedTuple):
     partition: PartitionNumber
 
 
+NO_POSITION_TERM: Final = 2**62
+"""Kafka's clients commit a negative offset -n to say that the group has no position in a partition.
+That is stored as the offset 0 with the term NO_POSITION_TERM + n, which no log ever reaches."""
+FROM_START: Final = -2
+"""The negative offset that means the start of the partition."""
+
+
 class Commit(NamedTuple):
     """A committed offset."""
 
@@ -51,6 +58,12 @@ class Commit(NamedTuple):
     metadata: str
     """Whatever the committer noted, at most 4 KiB of UTF-8."""
     committed_at_ms: int
+
+    @property
+    def negative_offset(self) -> int | None:
+        """The negative offset that this commit stands for, or None if it is a position."""
+        is_negative = self.leader_term > NO_POSITION_TERM and not self.offset
+        return NO_POSITION_TERM - self.leader_term if is_negative else None
 
 
 class ClassicCaller(NamedTuple):

@@ -238,8 +238,9 @@ def assignment_of(group: Group, member_id: MemberId) -> MemberAssignment:
             Grant(
                 partition,
                 epoch,
-                commit := group.commit_of(partition),
-                commit is None and group.is_younger(partition),
+                commit := group.position_of(partition),
+                group.is_reset_to_start(partition)
+                or (commit is None and group.is_younger(partition)),
             )
             for partition, epoch in sorted(member.owned.items())
         ),

@@ -142,7 +142,7 @@ def committed(
     group = known_group(state, name)
     if partitions is None:
         return dict(_commits(group))
-    return {p: found for p in partitions if (found := group.commit_of(p)) is not None}
+    return {p: found for p in partitions if (found := group.position_of(p)) is not None}
 
 
 def due_from_start(
@@ -152,15 +152,18 @@ def due_from_start(
     catalog: TopicCatalog,
 ) -> tuple[TopicPartition, ...]:
     """Of these, by whoever reads them, those without a committed offset that are younger than the group. One
-    that the catalog does not know yet is. Raises UNKNOWN_GROUP."""
+    that the catalog does not know yet is. So is one that was reset to its start. Raises UNKNOWN_GROUP."""
     group = known_group(state, name)
     since = group.younger_from
     return tuple(
         partition
         for partition in partitions
-        if since
-        and group.commit_of(partition) is None
-        and partition.partition >= catalog.older_count(partition.topic_id, since)
+        if group.is_reset_to_start(partition)
+        or (
+            since
+            and group.position_of(partition) is None
+            and partition.partition >= catalog.older_count(partition.topic_id, since)
+        )
     )
 
 
@@ -302,4 +305,5 @@ def _concerned(
 def _commits(group: Group) -> Iterator[tuple[TopicPartition, Commit]]:
     for topic_id in sorted(group.commits):
         for number, commit in sorted(group.commits[topic_id].items()):
-            yield TopicPartition(topic_id, number), commit
+            if not commit.negative_offset:
+                yield TopicPartition(topic_id, number), commit

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 from consumer_groups.records import Cause
 from consumer_groups.types import (
+    FROM_START,
     NO_EPOCH,
     NO_SERIAL,
     NOBODY,
@@ -137,6 +138,16 @@ class Group:
         """What was committed last."""
         commits = self.commits.get(partition[0])
         return commits.get(partition[1]) if commits is not None else None
+
+    def position_of(self, partition: TopicPartition) -> Commit | None:
+        """Return the last commit, unless it is a negative offset."""
+        commit = self.commit_of(partition)
+        return None if commit is None or commit.negative_offset else commit
+
+    def is_reset_to_start(self, partition: TopicPartition) -> bool:
+        """The last commit says that the partition shall be read from its start."""
+        commit = self.commit_of(partition)
+        return commit is not None and commit.negative_offset == FROM_START
 
     def is_younger(self, partition: TopicPartition) -> bool:
         """The partition, of a topic that members subscribe to, was made after the group began."""

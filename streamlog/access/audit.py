@@ -61,7 +61,7 @@ class Audit:
                 },
             )
 
-    def change(self, call: Call, request: Message, outcome: str) -> None:
+    def change(self, call: Call, request: Message | Mapping[str, object], outcome: str) -> None:
         """A call that changes something has ended."""
         if self._sink is not None and not any(
             getattr(request, preview, False) for preview in ("validate_only", "dry_run")
@@ -111,7 +111,7 @@ def _plain(value: Any, field: Any = None) -> object:
         case str():
             return value[:TEXT_CHARACTERS_MAX]
         case int():
-            named = field.enum_type and field.enum_type.values_by_number.get(value)
+            named = field and field.enum_type and field.enum_type.values_by_number.get(value)
             return named.name if named else value
         case float():
             return value if math.isfinite(value) else str(value)

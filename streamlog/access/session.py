@@ -7,6 +7,7 @@ Invariant: the user of a session never changes, and its login is verified anew f
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from replication.ports import Call, Principal, PrincipalKind
@@ -76,6 +77,10 @@ class Session:
         """Return the quotas of the connection's user, who must have logged in."""
         assert self._identity is not None
         return UserQuotas(self._quotas, self._identity.user)
+
+    def audit_change(self, call: Call, request: Mapping[str, object], outcome: str) -> None:
+        """Write a change to the audit log that no native method has made."""
+        self._audit.change(call, request, outcome)
 
     def call(self, method: str, rule: Rule, client_id: str) -> Call:
         """As the handler gets it."""

@@ -82,5 +82,6 @@ def _add_positions(survey: GroupSurvey, name: GroupName, group: Group) -> None:
         return  # Whole groups, so that the sums of the others are right.
     for topic_id, commits in group.commits.items():
         for number, commit in commits.items():
-            partition = TopicPartition(topic_id, PartitionNumber(number))
-            survey.positions.append(GroupPosition(name, partition, commit.offset))
+            if not commit.negative_offset:
+                partition = TopicPartition(topic_id, PartitionNumber(number))
+                survey.positions.append(GroupPosition(name, partition, commit.offset))

@@ -18,6 +18,7 @@ from streamlog.cluster.calls import refusal_of
 from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
 from streamlog.kafka.codec import Message, MessageT
+from streamlog.kafka.groups.reset_audit import ResetAudit
 from streamlog.kafka.share.state import ShareConsumer
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
@@ -63,6 +64,8 @@ class Request(Generic[MessageT]):
     """For Fetch: of the connection."""
     share_consumer: ShareConsumer
     """For share groups: of the connection."""
+    reset_audit: ResetAudit
+    """For OffsetCommit: of the connection."""
     _methods: Mapping[str, tuple[str, UnaryHandler]]
     over_quota: StreamlogError | None = None
     """For Produce: the reason why none of its batches may be stored."""

@@ -28,6 +28,7 @@ from streamlog.broker.racks import Redirects
 from streamlog.kafka.api import AnyApi, CloseConnection, Request
 from streamlog.kafka.codec import Malformed
 from streamlog.kafka.frames import Frame
+from streamlog.kafka.groups.reset_audit import ResetAudit
 from streamlog.kafka.handshake import Handshake
 from streamlog.kafka.look_ahead import LookAhead
 from streamlog.kafka.share.state import ShareConsumer
@@ -88,6 +89,7 @@ class Connection:
         self.call, self.session = stream.call, session
         self._redirects, self._share_consumer = Redirects(), ShareConsumer()
         self._stream, self._handshake, self._shared = stream, handshake, shared
+        self._reset_audit = ResetAudit(session.audit_change, shared.clock)
         self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
         self._throttle: Throttle | None = None
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
@@ -248,6 +250,7 @@ class Connection:
             let_next_begin,
             self._redirects,
             self._share_consumer,
+            self._reset_audit,
             methods,
             admitted.over_quota,
             admitted.record_bytes_max,

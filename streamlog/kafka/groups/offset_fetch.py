@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
+from consumer_groups.coordinator.state import Group
 from consumer_groups.types import GroupName, TopicPartition
 from streamlog.broker.groups.group_codec import to_partitions
 from streamlog.kafka.api import Parts, Request
@@ -55,8 +56,10 @@ async def _group(
         else:
             found = await _named(parts, request, name, numbers)
         known = (await parts.broker.group_coordinators.of(name)).coordinator.state.groups.get(name)
-        if known is not None and known.catalog_version > version:
-            raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")
+        if known is not None:
+            if known.catalog_version > version:
+                raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")
+            _add_negative(parts, request, known, found, of_all=group.topics is None)
     except StreamlogError as error:
         parts.counters.refuse("Kafka/OffsetFetch", error.reason.name)
         code = code_of(error, coordinator=True)
@@ -67,6 +70,30 @@ async def _group(
         found = {topic: [_no_offset(n, code) for n in each] for topic, each in told.items()}
     topics = [OffsetFetchResponseTopics(*each) for each in found.items()]
     return OffsetFetchResponseGroup(name, topics, code)
+
+
+def _add_negative(
+    parts: Parts,
+    request: Request[OffsetFetchRequest],
+    group: Group,
+    found: _Partitions,
+    *,
+    of_all: bool,
+) -> None:
+    """Add the negative offsets that were committed, which the native API leaves out."""
+    for topic_id, commits in group.commits.items():
+        topic = parts.cluster.view.topic_by_id(topic_id)
+        if topic is None or not (of_all or topic.name in found):
+            continue
+        negative = {
+            int(number): OffsetFetchResponsePartitions(number, offset, metadata=each.metadata)
+            for number, each in commits.items()
+            if (offset := each.negative_offset)
+        }
+        if negative and request.call.permit.allows(topic.name):
+            told = {each.partition_index: each for each in found.get(topic.name, ())}
+            merged = told | negative
+            found[topic.name] = [merged[number] for number in (merged if of_all else told)]
 
 
 async def _all(parts: Parts, request: Request[OffsetFetchRequest], name: str) -> _Partitions:

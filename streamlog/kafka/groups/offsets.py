@@ -6,8 +6,9 @@ import asyncio
 from typing import Final
 
 from consumer_groups.commands import ClassicCommit, CommitOffsets, OffsetToCommit
-from consumer_groups.limits import METADATA_BYTES_MAX
+from consumer_groups.limits import METADATA_BYTES_MAX, POSITION_MAX
 from consumer_groups.types import (
+    NO_POSITION_TERM,
     CommittedOffset,
     PartitionNumber,
     TopicId,
@@ -58,29 +59,34 @@ def find_partitions(
 
 
 async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
-    """Of a partition that is named twice, the last offset counts."""
+    """Of a partition that is named twice, the last offset counts. Any offset is accepted."""
     await _until_loaded(parts, request.body.group_id)
     offsets: dict[TopicPartition, OffsetToCommit] = {}
+    given: dict[tuple[str, int], int] = {}
     refused: dict[tuple[str, int], ErrorCode] = {}
     for topic in request.body.topics:
         named = {each.partition_index: each for each in topic.partitions}
         for number, found in find_partitions(parts, request.call, topic.name, [*named]).items():
-            offset = CommittedOffset(named[number].committed_offset)
+            offset = named[number].committed_offset
             metadata = named[number].committed_metadata or ""
             if isinstance(found, ErrorCode):
                 refused[topic.name, number] = found
             elif len(metadata.encode()) > METADATA_BYTES_MAX:
                 refused[topic.name, number] = ErrorCode.OFFSET_METADATA_TOO_LARGE
-            elif offset < 0:
-                refused[topic.name, number] = ErrorCode.OFFSET_OUT_OF_RANGE
             else:
-                offsets[found] = OffsetToCommit(found, offset, metadata=metadata)
+                term = min(NO_POSITION_TERM - offset, POSITION_MAX) if offset < 0 else 0
+                position = CommittedOffset(max(offset, 0))
+                offsets[found] = OffsetToCommit(found, position, term, metadata)
+                given[topic.name, number] = offset
+    if not offsets:
+        return _answer(request.body, ErrorCode.NONE, refused)
     user = request.call.principal.user
-    code = (
-        await _commit(parts, request.body, (*offsets.values(),), user)
-        if offsets
-        else ErrorCode.NONE
-    )
+    outcome = "UNKNOWN"  # A request that is given up may still take effect.
+    try:
+        code, outcome = await _commit(parts, request.body, (*offsets.values(),), user)
+    finally:
+        if request.body.generation_id_or_member_epoch < 0:
+            request.reset_audit.committed(request.call, request.body.group_id, given, outcome)
     return _answer(request.body, code, refused)
 
 
@@ -95,7 +101,8 @@ async def _until_loaded(parts: Parts, name: str) -> None:
 
 async def _commit(
     parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...], user: str
-) -> ErrorCode:
+) -> tuple[ErrorCode, str]:
+    """Return the code for the client, and the outcome for the audit log."""
     caller = caller_of(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )
@@ -118,9 +125,9 @@ async def _commit(
         parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
         if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
-            return ErrorCode.UNKNOWN_MEMBER_ID
-        return code_of(error, coordinator=True)
-    return ErrorCode.NONE
+            return ErrorCode.UNKNOWN_MEMBER_ID, error.reason.name
+        return code_of(error, coordinator=True), error.reason.name
+    return ErrorCode.NONE, "OK"
 
 
 def commit_refused(

@@ -24,10 +24,6 @@ DIFFERENCES = {
         "only checked/.*/topic_id: some -> -",
         "rights/.*: cluster/(entries|responses|results): .* -> -",
     ],
-    "negative offsets are not committed": [
-        "no offset/.*: - -> OFFSET_OUT_OF_RANGE",
-        "no offset/.*/1/committed_offset: -1 -> -",
-    ],
     "a member whose group or epoch is unknown joins again": [
         "(OffsetCommit|ConsumerGroupHeartbeat) .*unknown group/.* -> UNKNOWN_MEMBER_ID",
         "ShareGroupHeartbeat .*a stranger/.* -> UNKNOWN_MEMBER_ID",

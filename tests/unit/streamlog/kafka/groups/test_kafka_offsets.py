@@ -3,11 +3,13 @@
 import pytest
 
 from streamlog.cluster.view import ClusterView
+from streamlog.groups.survey import take_group_survey
 from streamlog.kafka.errors import ErrorCode as Code
 from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
 from tests.fakes.kafka_group_world import commit, committed, delete_offsets, kafka_group_world
 from tests.fakes.kafka_world import PORT
 
+NEGATIVE_MIN = 1 - 2**62
 T, U = ("t", 0, 5, "ü"), ("u", 0, 6, "")
 
 
@@ -48,11 +50,88 @@ def test_a_bad_partition_is_refused_alone(world):
         ("__consumer_offsets", 0, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
         ("t", 2, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
         ("t", -1, 1, ""): Code.UNKNOWN_TOPIC_OR_PARTITION,
-        ("u", 0, -1, ""): Code.OFFSET_OUT_OF_RANGE,
         ("u", 1, 1, "ü" * 2_049): Code.OFFSET_METADATA_TOO_LARGE,
     }
     assert commit(world.connect(), *bad, T) == [*bad.values(), 0]
     assert committed(world.connect()) == [T]
+
+
+@pytest.mark.parametrize("offset", [-1, -2, -1001, -(2**63)])
+def test_a_negative_offset_is_kept_for_kafka_and_is_no_offset_for_the_others(world, offset):
+    client, negative = world.connect(), ("t", 0, offset, "why")
+    assert commit(client, T) + commit(client, negative, U) == [0, 0, 0]
+    told = ("t", 0, max(offset, NEGATIVE_MIN), "why")
+    assert committed(client, "t", version=1) == [told]
+    assert sorted(committed(client)) == [told, U]
+    assert committed(world.connect(world.user("a", "READ group g", "READ topic u"))) == [U]
+
+    native = world.native("FetchOffsets", partitions=[{"topic_id": world.ids["t"]}])
+    assert (len(native.offsets), len(native.from_start)) == (0, offset == -2)
+    assert [each.offset for each in world.native("DescribeGroup").offsets] == [6]
+    (at,) = world.parts(1).consumer_groups.coordinators()
+    assert [each.offset for each in world.complete(take_group_survey([at])).positions] == [6]
+    join = {"group": "g", "member_id": "m", "topics": ["t"]}
+    assignment = world.open("Membership", world.admin).ask(join=join).assignment
+    first = assignment.assigned[0]
+    assert (first.HasField("committed"), first.from_start) == (False, offset == -2)
+
+    member = (assignment.member_epoch, "m")
+    assert commit(client, T, by=member) == [0]
+    assert committed(client, "t") == [T]
+    assert commit(client, negative, by=member) == [0]
+    assert committed(client, "t") == [told]
+
+
+def test_a_negative_offset_survives_a_failover_and_can_be_deleted():
+    with kafka_group_world(3) as world:
+        assert commit(world.connect(), ("t", 0, -2, "")) == [0]
+        world.cluster.kill(world.node(world.coordinator), power_cut=False)
+        world.run(10)
+        client = world.connect()
+        assert committed(client) == [("t", 0, -2, "")]
+        assert (delete_offsets(client, "t"), committed(client)) == ([0], [])
+
+
+@pytest.mark.parametrize("offset", [1_000, 2**63 - 1])
+def test_an_offset_past_the_end_is_kept_and_has_no_lag(world, offset):
+    client = world.connect()
+    assert commit(client, ("t", 0, offset, "")) == [0]
+    assert committed(client) == [("t", 0, offset, "")]
+    query = {"topic_id": world.ids["t"], "spec": "OFFSET_SPEC_RECORD", "offset": offset}
+    (answer,) = world.call("ListOffsets", world.admin, queries=[query]).answers
+    assert not answer.HasField("error")
+    assert not answer.HasField("timestamp_ms")
+
+
+def changes(world, api):
+    return [each for each in world.events("change") if each["method"].endswith(api)]
+
+
+def test_resets_and_deletions_are_audited_with_the_address(world):
+    client = world.connect(world.user("ann", "ALL group g", "READ topic t"))
+    assert commit(client, T) + delete_offsets(client, "t") == [0, 0]
+    join = {"group": "g", "member_id": "m", "topics": ["t"]}
+    epoch = world.open("Membership", world.admin).ask(join=join).assignment.member_epoch
+    assert commit(client, T, by=(epoch, "m")) == [0]
+    assert commit(client, ("t", 0, -2, "")) == [Code.UNKNOWN_MEMBER_ID]
+    reset, refused = changes(world, "/Kafka/OffsetCommit")
+    offsets = [{"offset": 5, "partition": 0, "topic": "t"}]
+    assert reset["request"] == {"group": "g", "offsets": offsets}
+    assert (reset["outcome"], refused["outcome"]) == ("OK", "GROUP_NOT_EMPTY")
+    (deleted,) = changes(world, "/DeleteOffsets")
+    for each in (reset, refused, deleted):
+        assert (each["principal"], each["listener"]) == ("User:ann", "kafka")
+        assert each["address"] == world.events("login")[-1]["address"]
+
+
+def test_a_consumer_that_assigns_its_own_partitions_does_not_fill_the_audit_log(world):
+    client = world.connect()
+    for offset in [*range(50), 7, *range(8, 20)]:
+        assert commit(client, ("t", 0, offset, "")) == [0]
+    world.run(61)
+    assert commit(client, ("t", 0, 99, "")) == [0]
+    audited = [each["request"]["offsets"][0]["offset"] for each in changes(world, "OffsetCommit")]
+    assert audited == [0, 1, 2, 7, 99]
 
 
 def test_members_that_the_coordinator_assigns_to_are_fenced_by_epoch(world):

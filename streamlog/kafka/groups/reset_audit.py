@@ -1,0 +1,50 @@
+"""Audits the offset resets that arrive as an OffsetCommit without a member.
+
+Kafka's admin clients reset offsets that way. A consumer that assigns its own partitions sends the same
+request every few seconds, and nothing in it tells the two apart. So a connection's commits are audited
+until they have become a steady series that only moves forward.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from replication.ports import Call, Clock
+
+SERIES_AUDITED: Final = 3
+"""The number of commits at the start of a series that are audited."""
+SERIES_GAP_MS: Final = 60_000
+"""A commit after a longer pause begins a new series."""
+
+Offsets = Mapping[tuple[str, int], int]
+"""Offsets by topic name and partition."""
+
+
+class ResetAudit:
+    """The commits without a member of one connection."""
+
+    def __init__(
+        self, write: Callable[[Call, Mapping[str, object], str], None], clock: Clock
+    ) -> None:
+        self._write, self._clock = write, clock
+        self._series = ("", "")
+        """The group and the outcome that the commits of the present series share."""
+        self._count, self._last_ms = 0, -math.inf
+        self._offsets: dict[tuple[str, int], int] = {}
+
+    def committed(self, call: Call, group: str, offsets: Offsets, outcome: str) -> None:
+        """Note a commit that has ended. `outcome` is OK, the reason of an error, or UNKNOWN."""
+        now_ms = self._clock.monotonic_ms()
+        if self._series != (group, outcome) or now_ms - self._last_ms > SERIES_GAP_MS:
+            self._series, self._count, self._offsets = (group, outcome), 0, {}
+        goes_back = any(offset < max(0, self._offsets.get(at, 0)) for at, offset in offsets.items())
+        self._count, self._last_ms = self._count + 1, now_ms
+        self._offsets.update(offsets)
+        if goes_back or self._count <= SERIES_AUDITED:
+            listed = [
+                {"topic": topic, "partition": number, "offset": offset}
+                for (topic, number), offset in offsets.items()
+            ]
+            self._write(call, {"group": group, "offsets": listed}, outcome)

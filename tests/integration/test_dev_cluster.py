@@ -14,9 +14,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 
 from streamlog.cli import profiles
 from streamlog.cli.node.local_cluster import LocalCluster, _is_free
+from streamlog.client import TopicUnknown
+from streamlog.client.sync import Client
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 
@@ -99,6 +102,23 @@ def test_kafka_takes_other_ports_when_its_own_are_in_use(tmp_path: Path) -> None
     assert usual == f"127.0.0.1:{port + 2}"
     with socket.create_server(("127.0.0.1", port + 2)):
         assert LocalCluster(tmp_path, 1, [port], kafka=True).kafka_bootstrap != usual
+
+
+@pytest.mark.parametrize("variable", [None, "false"])
+def test_topics_are_created_on_first_use_for_kafka_only(tmp_path, monkeypatch, variable) -> None:
+    """The variable of the setting still turns that off."""
+    if variable:
+        monkeypatch.setenv("STREAMLOG_AUTO_CREATE_TOPICS", variable)
+    port = int(free_addresses(4)[0].rpartition(":")[2])
+    with dev(tmp_path, port, 1) as process:
+        (kafka,) = re.findall(r"bootstrap.servers=(\S+)", until_greeted(process))
+        told = Producer({"bootstrap.servers": kafka}).list_topics("by-kafka", TIMEOUT_S)
+        assert bool(told.topics["by-kafka"].error) == bool(variable)
+        with Client(f"127.0.0.1:{port}") as client:
+            with pytest.raises(TopicUnknown):
+                client.producer().send("by-native", b"x")
+            names = [each.name for each in client.admin().list_topics()]
+        assert names == ([] if variable else ["by-kafka"])
 
 
 def test_what_it_prints_works(tmp_path: Path) -> None:

@@ -28,6 +28,8 @@ SLOW_START_S = 5.0
 """After so long without a word, somebody at the terminal wonders."""
 KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 WATCH_PAUSE_SECONDS = 0.5
+AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
+"""Kafka's tutorials rely on topics that are created on first use. Native clients are not affected."""
 
 
 def register(application: typer.Typer) -> None:
@@ -86,7 +88,8 @@ def register(application: typer.Typer) -> None:
 def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
     from streamlog.host import process
 
-    cluster = LocalCluster(directory, nodes, range(port, port + nodes), secure=secure, kafka=True)
+    ports = range(port, port + nodes)
+    cluster = LocalCluster(directory, nodes, ports, secure=secure, kafka=True, defaults=AS_IN_KAFKA)
 
     async def start() -> None:
         await cluster.start()

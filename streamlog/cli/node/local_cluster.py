@@ -13,7 +13,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -85,11 +85,14 @@ class LocalCluster:
         *,
         secure: bool = False,
         kafka: bool = False,
+        defaults: Mapping[str, str] | None = None,
     ) -> None:
         """`ports`: of the nodes in order, and as many above the last one for what operators ask
         them; free ones are chosen when none are given. `secure`: with TLS, logins and audit files;
         `start` makes certificates and the admin's password where there are none. `kafka`: with
-        listeners for Kafka's clients, on the ports above those for operators if these are free."""
+        listeners for Kafka's clients, on the ports above those for operators if these are free.
+        `defaults`: variables for the nodes, which those of the environment override."""
+        self._defaults = {RESERVE: RESERVE_BYTES, **(defaults or {})}
         chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
@@ -289,7 +292,7 @@ class LocalCluster:
                     "--stop-with-input",
                 ],
                 env={
-                    RESERVE: RESERVE_BYTES,
+                    **self._defaults,
                     **os.environ,
                     **self._security_of(node),
                     **self._listeners_of(node),

@@ -79,15 +79,21 @@ class AcceptedSocket:
 
     def shut_down(self) -> None:
         """To gRPC it is as if the client had gone."""
-        with suppress(OSError):
-            duplicate = os.dup(self.descriptor)
-            try:
-                if _identity(duplicate) == self.identity:
-                    with _borrowed(duplicate) as same:
-                        same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
-                        same.shutdown(socket.SHUT_RDWR)
-            finally:
-                os.close(duplicate)
+        with suppress(OSError), self.duplicate() as same:
+            same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+            same.shutdown(socket.SHUT_RDWR)
+
+    @contextmanager
+    def duplicate(self) -> Iterator[socket.socket]:
+        """Lend a descriptor that is certain to be this connection. Raises OSError if it is closed."""
+        duplicate = os.dup(self.descriptor)
+        try:
+            if _identity(duplicate) != self.identity:
+                raise ConnectionAbortedError
+            with _borrowed(duplicate) as same:
+                yield same
+        finally:
+            os.close(duplicate)
 
 
 class AcceptedSockets:
@@ -115,10 +121,23 @@ class AcceptedSockets:
         self._seen = seen
         return sorted(filter(None, seen.values()), key=lambda each: each.found_s)
 
+    def listening(self) -> Iterator[socket.socket]:
+        """Lend each of the listener's own sockets. gRPC must not close them meanwhile."""
+        with os.scandir(DESCRIPTORS) as entries:
+            descriptors = [int(entry.name) for entry in entries]
+        for descriptor in descriptors:
+            with suppress(OSError), _borrowed(descriptor) as seen:
+                if self._is_here(seen) and seen.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+                    yield seen
+
+    def _is_here(self, seen: socket.socket) -> bool:
+        local = seen.getsockname()
+        return local[1:2] == (self._port,) and (not self._hosts or _plain(local[0]) in self._hosts)
+
     def _accepted(self, descriptor: int, identity: str) -> AcceptedSocket | None:
         with _borrowed(descriptor) as seen:
-            local, peer = seen.getsockname(), seen.getpeername()
-        if local[1:2] != (self._port,) or (self._hosts and _plain(local[0]) not in self._hosts):
+            is_here, peer = self._is_here(seen), seen.getpeername()
+        if not is_here:
             return None
         return AcceptedSocket(descriptor, identity, (_plain(peer[0]), peer[1]))
 

@@ -6,11 +6,13 @@ Other lines can hold a client's text, so they are not passed on as they are: tho
 they are without this, and of the rest the log gets one now and then.
 
 Of a client that speaks another protocol, such as TLS at a clear-text listener, gRPC tells only in a trace
-of every frame. Such a client is known here by a connection that no call follows.
+of every frame. Such a client is known here by a connection that no call follows. Kafka's clients are
+recognized by `stray_kafka_clients`, which learns here when to look for them.
 """
 
 from __future__ import annotations
 
+import asyncio
 import faulthandler
 import logging
 import os
@@ -18,8 +20,9 @@ import re
 import threading
 import time
 from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stderr
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stderr, suppress
+from functools import partial
 from typing import Final
 from urllib.parse import unquote
 
@@ -38,6 +41,7 @@ _ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:(
 _ACCEPTED = re.compile(
     r"error=OK .*auth_context=.*local_address=[^,]+:(\d+), .*peer_address=([^,]+), .*server_credentials="
 )
+_CONNECTED = re.compile(r"adding handshaker .* at index 0")
 _MEANINGS: Final = {
     "WRONG_VERSION_NUMBER": "the other side speaks clear text",
     "HTTP_REQUEST": "the other side speaks clear text",
@@ -83,6 +87,35 @@ FIRST_CALLS: Final = FirstCalls()
 """One for the process, as standard error is."""
 
 
+class Connections:
+    """Tells tasks of the event loop that gRPC has begun a new connection."""
+
+    def __init__(self) -> None:
+        self.are_reported = False
+        """This is true while gRPC's log is read."""
+        self._wakers: list[Callable[[], object]] = []
+
+    @contextmanager
+    def watched(self) -> Iterator[asyncio.Event]:
+        """Provide an event that each new connection sets."""
+        connected = asyncio.Event()
+        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connected.set)
+        self._wakers.append(wake)
+        try:
+            yield connected
+        finally:
+            self._wakers.remove(wake)
+
+    def report(self) -> None:
+        """Set the events. The thread that reads the log calls this."""
+        for wake in self._wakers.copy():
+            with suppress(RuntimeError):  # The loop was closed a moment ago.
+                wake()
+
+
+CONNECTIONS: Final = Connections()
+
+
 @contextmanager
 def handshake_failures_logged() -> Iterator[None]:
     """Enter before gRPC is first used. Who set GRPC_VERBOSITY gets gRPC's own lines instead."""
@@ -103,9 +136,11 @@ def handshake_failures_logged() -> Iterator[None]:
     with redirect_stderr(output):
         reader.start()
         threading.Thread(target=_watch, args=(stopped,), name="grpc-calls", daemon=True).start()
+        CONNECTIONS.are_reported = True
         try:
             yield
         finally:
+            CONNECTIONS.are_reported = False
             stopped.set()
             os.dup2(output.fileno(), STANDARD_ERROR)
             reader.join(STOP_TIMEOUT_S)
@@ -124,6 +159,8 @@ def _read(source: int) -> None:
                 _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(left[1])})
             elif accepted := _ACCEPTED.search(line):
                 FIRST_CALLS.accepted(accepted[2], int(accepted[1]))
+            elif _CONNECTED.search(line):
+                CONNECTIONS.report()
 
 
 def _watch(stopped: threading.Event) -> None:
@@ -131,7 +168,7 @@ def _watch(stopped: threading.Event) -> None:
     while not stopped.is_set():
         for host, port in FIRST_CALLS.next_period():
             if limit.allows(host, str(port)):
-                hint = "TLS at a clear-text listener, a Kafka client, or a probe of the port"
+                hint = "TLS at a clear-text listener, another protocol, or a probe of the port"
                 _LOG.info(
                     "connection_without_call", extra={"peer": host, "port": port, "hint": hint}
                 )

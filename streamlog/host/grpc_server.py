@@ -14,7 +14,7 @@ import errno
 import logging
 import re
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, NoReturn
 from urllib.parse import quote, unquote
@@ -42,6 +42,7 @@ from streamlog.host.grpc_options import (
     HANDSHAKE_TIMEOUT_MS,
     server_options,
 )
+from streamlog.host.stray_kafka_clients import StrayKafkaClients
 from streamlog.host.tls import ListenerTls
 from streamlog.model.settings import address as addresses
 from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
@@ -116,9 +117,11 @@ async def listen(
     tls: Callable[[], ListenerTls] | None = None,
     handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
     connections_per_address: int = 0,
+    kafka_addresses: Callable[[], Iterable[str]] = tuple,
 ) -> GrpcListener:
     """Bind and serve; `name` and `protocol` are the listener's. `tls` is asked at each handshake, on
-    a thread of gRPC's. `connections_per_address`: 0 for no limit.
+    a thread of gRPC's. `connections_per_address`: 0 for no limit. `kafka_addresses` returns where
+    Kafka's clients should connect instead.
 
     Raises:
         OSError: with the errno of the bind and the address; EADDRINUSE when the port is taken.
@@ -150,7 +153,12 @@ async def listen(
     except RuntimeError as error:
         raise OSError(errno.EADDRINUSE, "the address can not be bound", address) from error
     await server.start()
-    limiting = asyncio.ensure_future(limits.enforce(AcceptedSockets(hosts, bound)))
+    strays = StrayKafkaClients(name, AcceptedSockets(hosts, bound), kafka_addresses)
+
+    async def watch_connections() -> None:
+        await asyncio.gather(limits.enforce(AcceptedSockets(hosts, bound)), strays.watch())
+
+    limiting = asyncio.ensure_future(watch_connections())
     return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
 
 

@@ -71,6 +71,7 @@ class NodeNetwork:
         self.certificates = Certificates(config)
         self.trust = PeerTrust(self.certificates, required=config.peer_tls == "required")
         self._endpoints = Endpoints(self.certificates, tls_first=config.bind_protocol != GRPC)
+        self._kafka_addresses: dict[str, str] = {}
         self._missed: tuple[int, float] | None = None
         """The port that another node could not reach, and when it said so, by the loop's clock."""
 
@@ -94,6 +95,7 @@ class NodeNetwork:
                 tls = self.certificates.for_listeners
                 kafka = KafkaListener(each, services, self._config, self._connections_max, tls)
                 await kafka.listen(address)
+                self._kafka_addresses[name] = each.advertised or kafka.address
                 return kafka
         return await self._listen_to_clients(address, services, name)
 
@@ -112,6 +114,7 @@ class NodeNetwork:
             tls=self.certificates.for_listeners,
             handshake_timeout_ms=config.handshake_timeout_ms,
             connections_per_address=config.open_connections_per_address,
+            kafka_addresses=self._kafka_addresses.values,
         )
 
     async def _listen_to_all(

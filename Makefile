@@ -118,7 +118,7 @@ test-engines: install  ## Read with real Spark, Dask, Polars and pandas; needs J
 	$(BIN)/pip --python $(VENV)/engines/bin/python install --quiet --group engines --editable '.[server]'
 	$(VENV)/engines/bin/python -m pytest -p no:xdist tests/engines
 
-test-kafka: install  ## Kafka's tools, a real Kafka and franz-go's tests judge the Kafka listener; needs Java 17, Maven, Go.
+test-kafka: install  ## Kafka's tools, a real Kafka, franz-go's tests and four more clients judge the Kafka listener; needs Java 17, Maven, Go, npm.
 	$(BIN)/pytest -p no:xdist -rR --reruns $(RERUNS) tests/kafka
 
 test-queues: install  ## Queues and the outbox with real processes; needs PostgreSQL (apt-get install postgresql).

@@ -105,3 +105,14 @@ def cluster(tmp_path_factory):
         yield cluster
     finally:
         cluster.kill_all()
+
+
+@pytest.fixture(scope="session")
+def secured(tmp_path_factory):
+    """One node with TLS and logins."""
+    cluster = LocalCluster(tmp_path_factory.mktemp("secured"), 1, kafka=True, secure=True)
+    try:
+        asyncio.run(cluster.start())
+        yield cluster
+    finally:
+        cluster.kill_all()

@@ -41,16 +41,6 @@ def nodes(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def secured(tmp_path_factory):
-    cluster = LocalCluster(tmp_path_factory.mktemp("secured"), 1, kafka=True, secure=True)
-    try:
-        asyncio.run(cluster.start())
-        yield cluster
-    finally:
-        cluster.kill_all()
-
-
-@pytest.fixture(scope="module")
 def native(nodes):
     with Client(nodes.bootstrap) as client:
         yield client
@@ -175,18 +165,18 @@ def test_a_group_shares_its_partitions_and_hands_them_back(library, native):
 
 
 def trimmed(native, name):
-    """Create a topic whose records "gone" are deleted. Return their first offset and the start."""
+    """Create a topic whose group stands at a deleted record. Return where the log starts."""
     native.admin().create_topic(name, partitions=1)
     with native.producer() as producer:
-        first, _, kept = (producer.send(name, each).offset for each in (b"gone", b"gone", b"kept"))
+        _, gone, kept = (producer.send(name, each).offset for each in (b"read", b"gone", b"kept"))
+    native.admin().reset_group_offsets(name, {(name, 0): gone}, create=True)
     native.admin().trim({(name, 0): kept})
-    return first, kept
+    return kept
 
 
 def test_a_group_recovers_when_its_committed_offset_was_deleted(library, native):
     name = library.name
-    first, _ = trimmed(native, name)
-    native.admin().reset_group_offsets(name, {(name, 0): first + 1}, create=True)
+    trimmed(native, name)
     with library.member() as values:
         until(lambda: values() == ["kept"])
     assert described(native, name) == ([], 0)
@@ -195,7 +185,7 @@ def test_a_group_recovers_when_its_committed_offset_was_deleted(library, native)
 @pytest.mark.parametrize("program", ["kafkajs"], indirect=True)
 def test_kafkajs_resets_a_group_to_the_earliest_offset(library, native):
     """It commits -2, and reads that back to learn which end of the log was meant."""
-    _, start = trimmed(native, library.name)
+    start = trimmed(native, library.name)
     assert library.run("rewind", library.name) == [str(start)]
 
 

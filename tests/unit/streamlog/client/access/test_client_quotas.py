@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from streamlog.client import DeliveryTimedOut, Quota, RoleMember
+from streamlog.model.access.rules import Usage
 from tests.fakes.client_world import simulated
 
 
@@ -56,3 +57,50 @@ async def test_a_group_member_keeps_its_partitions(world):
             await anext(records)
         assert (await world.admin.describe_group("g", lag=False)).epoch == epoch
     assert (world.calls["Fetch"], world.calls["Membership"]) == (1, 1)
+
+
+def exhaust_calls(world):
+    world.parts(1).access.quotas.charge("alice", Usage.CALL, 1_000)
+
+
+@simulated
+async def test_a_member_that_may_make_no_call_commits_and_hands_a_partition_over(world):
+    await limit(world, calls_per_second=1)
+    options = {"group": "g", "topics": ["orders", "others"]}
+
+    async def read(consumer):
+        async for _ in consumer:
+            pass
+
+    async with world.client().consumer(**options) as slow, world.root.consumer(**options) as other:
+        reading = [asyncio.ensure_future(read(slow))]
+        await asyncio.sleep(20)
+        exhaust_calls(world)
+        reading.append(asyncio.ensure_future(read(other)))
+        await asyncio.sleep(70)
+        group = await world.admin.describe_group("g")
+        assert ([len(each.assigned) for each in group.members], group.lag_records) == ([1, 1], 0)
+        assert [each.cancel() for each in reading] == [True, True]
+    assert world.calls["Membership"] == 1
+
+
+@simulated
+async def test_a_worker_that_may_make_no_call_acknowledges_and_keeps_polling(world):
+    await limit(world, calls_per_second=1)
+    await world.admin.create_queue("q", topic="orders")
+    await world.store("orders", b"job")
+    async with world.client().queue("q") as queue:
+        messages = aiter(queue)
+        message = await anext(messages)
+        exhaust_calls(world)
+        await asyncio.wait_for(message.ack(), 1)
+        await world.store("orders", b"later")
+
+        async def last():
+            while (await anext(messages)).value != b"later":
+                pass
+
+        polling = asyncio.ensure_future(last())
+        await asyncio.sleep(70)
+        await world.revoke(Quota("alice"))
+        await asyncio.wait_for(polling, 5)

@@ -65,7 +65,7 @@ def merged(
 
 def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
     """`ask`: for a missing password, and pipes are read. Raises CommandFailed, typer.Abort."""
-    from streamlog.client.connections.credential_files import read_secret
+    from streamlog.client.connections.credential_files import read_password, read_token
     from streamlog.client.security import Security, arguments_of
 
     try:
@@ -74,10 +74,10 @@ def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
             given["password"] = ask_password(f"password of {given['user']}", "--password-file")
         if "password_file" in given and "user" not in given:
             raise ValueError("password_file needs --user (at 'access check': --login)")
-        for secret in ("password", "token"):
+        for secret, read in (("password", read_password), ("token", read_token)):
             name = f"{secret}_file"
             if ask and name in given and _is_pipe(given[name]):
-                given[secret] = read_secret(name, Path(given.pop(name)), once=True)
+                given[secret] = read(name, Path(given.pop(name)), once=True)
         return Security(**given)
     except ValueError as error:
         raise CommandFailed(with_flags(str(error)), EXIT_USAGE) from None

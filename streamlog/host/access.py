@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import re
+import logging
 import resource
 import secrets
 from collections.abc import AsyncIterator
@@ -13,9 +13,12 @@ from pathlib import Path
 
 from streamlog.access.ports import AccessPorts
 from streamlog.host.audit_file import AuditFile
-from streamlog.host.secret_file import read_secret_file, unusable
+from streamlog.host.secret_file import read_password_file, unusable
 from streamlog.model.access.scram import MECHANISMS, SALT_BYTES, ScramCredential, derive
 from streamlog.model.settings.node import NodeConfig
+from streamlog.small_files import password_warning
+
+_LOG = logging.getLogger(__name__)
 
 
 @asynccontextmanager
@@ -57,12 +60,9 @@ def _forbid_core_dumps() -> None:
 
 def _credentials(path: str) -> tuple[ScramCredential, ...]:
     key = "admin.password.file"
-    try:
-        password = re.sub(r"\r?\n\Z", "", read_secret_file(key, path).decode())
-    except UnicodeDecodeError:
-        raise unusable(key, path, "is not text in UTF-8") from None
-    if not password or "\n" in password:
-        raise unusable(key, path, "must have one line, with the password")
+    password = read_password_file(key, path)
+    if warning := password_warning(password):
+        _LOG.warning("password_file_suspicious", extra={"note": f"{key}: {path} {warning}"})
     return tuple(derive(each, password, secrets.token_bytes(SALT_BYTES)) for each in MECHANISMS)
 
 

@@ -26,7 +26,7 @@ from urllib.parse import urlsplit
 
 from streamlog.access.ports import Claims, KeysUnavailable
 from streamlog.host.jwt_keys import JwtVerifier, Keys, UnknownKey, json_object, parse_keys
-from streamlog.host.secret_file import unusable
+from streamlog.host.secret_file import read_file, unusable
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import is_protected_url
 
@@ -50,6 +50,8 @@ class OidcProvider:
     def __init__(self, config: NodeConfig) -> None:
         """Reads the CAs, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
         self._config = config
+        if config.oidc_ca_file:
+            read_file("oidc.ca.file", config.oidc_ca_file)  # It names a cause such as UTF-16.
         try:
             self._tls()
         except OSError as error:

@@ -1,55 +1,61 @@
-"""The small files that settings name: certificates, keys, passwords. No error repeats their content."""
+"""Reads the files that a node's settings name: certificates, keys and the first admin's password.
+
+Every function here blocks. It raises StreamlogError(INVALID_CONFIG) with the setting and the path,
+and never with the content of the file.
+"""
 
 from __future__ import annotations
 
 import codecs
 import shlex
 import stat
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.small_files import UnusableFile, password_in, pem_in, read_bytes
 
 FILE_BYTES_MAX: Final = 1 << 20
 
+ContentT = TypeVar("ContentT")
+
 
 def unusable(key: str, path: str, why: str) -> StreamlogError:
-    """The error for the file of a setting."""
+    """Return the error for the file of a setting."""
     return StreamlogError(
         Reason.INVALID_CONFIG, f"{key}: {path} {why}", {"key": key, "value": path}
     )
 
 
 def read_file(key: str, path: str) -> bytes:
-    """The file of the setting `key`, without a byte order mark. Blocks.
-
-    Raises StreamlogError(INVALID_CONFIG) unless it is a regular file of 1 byte to 1 MiB.
-    """
-    return _read(key, path)[0]
+    """Return the PEM file of the setting `key`. It must be a regular file of 1 byte to 1 MiB."""
+    by_name = key.endswith(".cert.file") or key == "oidc.ca.file"
+    return _read(key, path, partial(pem_in, opened_by_name=by_name), secret=False)
 
 
 def read_secret_file(key: str, path: str) -> bytes:
-    """As `read_file`, of a file that is for its owner and group only. The group is let in because
-    that is how Kubernetes hands a secret to a process that is not root."""
-    content, mode = _read(key, path)
-    if mode & (stat.S_IROTH | stat.S_IWOTH):
-        why = f"holds a secret and is open to all users (mode {stat.S_IMODE(mode):o})"
-        raise unusable(key, path, f"{why}: chmod 600 {shlex.quote(path)}")
-    return content
+    """Return a private key in PEM. Only the file's owner and group may have access to it.
+
+    The group is allowed because that is how Kubernetes gives a secret to a process that is not root.
+    """
+    return _read(key, path, partial(pem_in, opened_by_name=True), secret=True)
 
 
-def _read(key: str, path: str) -> tuple[bytes, int]:
+def read_password_file(key: str, path: str) -> str:
+    """Return the password in a file. Only the file's owner and group may have access to it."""
+    return _read(key, path, password_in, secret=True)
+
+
+def _read(key: str, path: str, decode: Callable[[bytes], ContentT], *, secret: bool) -> ContentT:
     try:
-        mode = Path(path).stat().st_mode
-        if not stat.S_ISREG(mode):  # opening a pipe may never end
-            raise unusable(key, path, "is not a regular file")
-        with Path(path).open("rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise unusable(key, path, f"can not be read: {error.strerror}") from error
-    if len(content) > FILE_BYTES_MAX:
-        raise unusable(key, path, f"is larger than {FILE_BYTES_MAX} bytes")
-    content = content.removeprefix(codecs.BOM_UTF8)
-    if not content:
-        raise unusable(key, path, "is empty")
-    return content, mode
+        content, mode = read_bytes(Path(path), bytes_max=FILE_BYTES_MAX)
+        if not content.removeprefix(codecs.BOM_UTF8):
+            raise unusable(key, path, "is empty")
+        if secret and mode & (stat.S_IROTH | stat.S_IWOTH):
+            why = f"holds a secret and is open to all users (mode {stat.S_IMODE(mode):o})"
+            raise unusable(key, path, f"{why}: chmod 600 {shlex.quote(path)}")
+        return decode(content)
+    except UnusableFile as error:
+        raise unusable(key, path, str(error)) from error

@@ -106,8 +106,9 @@ def _password(
     name: str, save_to: Path | None, from_file: Path | None, prompt: bool, without: bool
 ) -> tuple[str | None, NewSecret | None]:
     """The password, and how it gets to its owner if it is generated. Raises CommandFailed."""
-    from streamlog.client.connections.credential_files import read_secret
+    from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
+    from streamlog.small_files import password_warning
 
     flag = "--new-password-file"
     if sum(map(bool, (save_to, from_file, prompt, without))) > 1:
@@ -123,7 +124,9 @@ def _password(
         return typed, None
     if from_file:
         try:
-            text = read_secret(flag, from_file, once=True)
+            text = read_password(flag, from_file, once=True)
+            if warning := password_warning(text):
+                typer.echo(f"note: {flag} {from_file} {warning}", err=True)
             return checked_password(f"{flag} {from_file}", text), None
         except ValueError as error:
             raise CommandFailed(str(error), EXIT_USAGE) from None

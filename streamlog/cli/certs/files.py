@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from streamlog.cli.failure import CommandFailed
+from streamlog.small_files import UnusableFile, pem_in, read_bytes
 
 PUBLIC: Final = 0o644
 PRIVATE: Final = 0o600
@@ -61,7 +62,6 @@ def write(path: Path, content: bytes, mode: int) -> None:
 
 def _read(path: Path) -> bytes:
     try:
-        with path.open("rb") as file:
-            return file.read(FILE_BYTES_MAX)
-    except OSError as error:
-        raise CommandFailed(f"can not read {path}: {error.strerror}") from error
+        return pem_in(read_bytes(path, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
+    except UnusableFile as error:
+        raise CommandFailed(error.about(path)) from error

@@ -22,6 +22,7 @@ from streamlog.cli.escaping import TEXT_MARK
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.places import Offsets
 from streamlog.model.places import OFFSET_MAX
+from streamlog.small_files import UnusableFile, decode_text
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 COLUMNS: Final = ("topic", "partition", "offset")
@@ -43,9 +44,9 @@ def read_offsets(path: str) -> Offsets:
     if len(data) > FILE_BYTES_MAX:
         raise _wrong(where, f"larger than {FILE_BYTES_MAX} bytes")
     try:
-        text = data.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise _wrong(where, f"no UTF-8 at byte {error.start}") from error
+        text = decode_text(data)
+    except UnusableFile as error:
+        raise _wrong(where, f"it {error}") from error
     return parse_offsets(text, where)
 
 

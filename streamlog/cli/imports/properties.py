@@ -6,10 +6,12 @@ Nothing else is taken from it: an application's `group.id` or `isolation.level` 
 from __future__ import annotations
 
 import re
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from streamlog.client.connections.credential_files import read_file
+from streamlog.client.connections.credential_files import read_as
+from streamlog.small_files import QUOTES, decode_text
 
 OPTION: Final = "--from-config"
 _TAKEN: Final = ("security.protocol", "ssl.", "sasl.", "enable.ssl.", "client.id", "client.rack")
@@ -21,26 +23,31 @@ _RENAMED: Final = {
     "ssl.keystore.key": "ssl.key.pem",
 }
 _SECRET: Final = re.compile(r"password|secret|passphrase|key\.pem")
+_NEVER_QUOTED: Final = re.compile(
+    r"security\.protocol|sasl\.(mechanisms?|username)|ssl\..*\.location"
+)
 _ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t"}
 _JKS_MAGIC: Final = b"\xfe\xed\xfe\xed"
 
 
 def security_settings(path: Path) -> dict[str, str]:
     """Raises ValueError, which shows no secret."""
-    given = _parsed(read_file(OPTION, path).decode(errors="replace"))
+    # Java writes properties in ISO 8859-1.
+    given = _parsed(read_as(partial(decode_text, fallback="latin-1"), OPTION, path))
+    _refuse_quotes(path, given)
     taken = {_RENAMED.get(key, key): given[key] for key in given if key.startswith(_TAKEN)}
     if jaas := taken.pop("sasl.jaas.config", ""):
         taken |= _login(jaas)
     if taken.get("ssl.endpoint.identification.algorithm") == "":
         taken["ssl.endpoint.identification.algorithm"] = "none"
     store = given.get("ssl.truststore.location")
-    if store and b"-----BEGIN" not in read_file("ssl.truststore.location", Path(store)):
+    if store and b"-----BEGIN" not in read_as(bytes, "ssl.truststore.location", Path(store)):
         raise ValueError(
             f"ssl.truststore.location {store} is not PEM; name the file that this makes:"
             f" keytool -list -rfc -keystore {store} > ca.pem"
         )
     if store := given.get("ssl.keystore.location"):
-        content = read_file("ssl.keystore.location", Path(store))
+        content = read_as(bytes, "ssl.keystore.location", Path(store))
         if content.startswith(_JKS_MAGIC):
             raise ValueError(
                 f"ssl.keystore.location {store} is neither PEM nor PKCS12; name the file that this"
@@ -55,14 +62,27 @@ def security_settings(path: Path) -> dict[str, str]:
         if not _JAVA_ONLY.fullmatch(key)
     }
     if any(map(_SECRET.search, settings)):
-        read_file(OPTION, path, secret=True)
+        read_as(bytes, OPTION, path, secret=True)
     return settings
 
 
+def _refuse_quotes(path: Path, given: dict[str, str]) -> None:
+    """Refuse quotes that would silently become part of a value. A password may have them."""
+    for key, value in given.items():
+        if key == "sasl.jaas.config" and re.search(
+            r"(username|password)\s*=\s*[\u2018-\u201e]", value
+        ):
+            raise ValueError(
+                f'{key} in {path} has curly quotes; replace them with straight ones (")'
+            )
+        if _NEVER_QUOTED.fullmatch(key) and value and value[0] in QUOTES and value[-1] in QUOTES:
+            raise ValueError(f"{key} in {path} is in quotes; a properties file takes none")
+
+
 def _parsed(text: str) -> dict[str, str]:
-    text = re.sub(r"(?m)^[ \t]*[#!].*|\r", "", text)
-    text = re.sub(r"(\\\\)|\\\n[ \t]*", r"\1", text)  # lines that go on
-    pairs = re.findall(r"(?m)^[ \t]*([\w.]+)[ \t]*[=:]?(.*)", text)
+    text = re.sub(r"(?m)^[^\S\n]*[#!].*", "", text)
+    text = re.sub(r"(\\\\)|\\[ \t]*\n(?=[ \t])[ \t]*|\\\n", r"\1", text)  # lines that go on
+    pairs = re.findall(r"(?m)^[^\S\n]*([\w.]+)[^\S\n]*[=:]?(.*)", text)
     return {key: _unescaped(value.strip()) for key, value in pairs}
 
 

@@ -10,7 +10,7 @@ import typer
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.failure import CommandFailed
-from streamlog.cli.node.resolved_settings import problems, read_file, resolve, unknown_variables
+from streamlog.cli.node.resolved_settings import check_settings, resolve, unknown_variables
 from streamlog.cli.node.settings import ENVIRONMENT_PREFIX, given, with_options
 from streamlog.cli.output import Output, OutputOption, counted, show, show_json
 from streamlog.model.settings.node import NODE_SETTINGS
@@ -85,10 +85,13 @@ def check(
 ) -> None:
     """Check a file of settings.
 
-    Every problem is told; exit code 1 when there is one. Options and the environment count as with
-    'streamlog server'.
+    The command reports every problem, and exits with code 1 if there is one. It also checks that
+    the files that the settings name exist and can be read, so run it as the node's user and in the
+    node's working directory. Options and the environment count as with 'streamlog server'.
     """
-    found = problems(given(settings), os.environ, file)
+    found, notes, count = check_settings(given(settings), os.environ, file)
+    for note in notes:
+        typer.echo(f"note: {note}", err=True)
     if output is Output.JSON:
         show_json({"file": str(file), "problems": found})
     else:
@@ -97,7 +100,7 @@ def check(
     if found:
         raise CommandFailed(f"{file}: {counted(len(found), 'problem')}")
     if output is Output.TABLE:
-        typer.echo(f"{file}: {counted(len(read_file(file)), 'setting')}, nothing wrong")
+        typer.echo(f"{file}: {counted(count, 'setting')}, nothing wrong")
 
 
 CONFIG = Group(

@@ -15,14 +15,15 @@ Invariant: `resolve` depends on nothing but its arguments and the content of the
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.node.named_files import PATH_KEYS, check_files, paths_in_use
 from streamlog.cli.node.settings import (
     ENVIRONMENT_PREFIX,
     FORMER_VARIABLES,
@@ -30,9 +31,11 @@ from streamlog.cli.node.settings import (
     text_of,
     variable_of,
 )
+from streamlog.cli.toml_files import read_toml
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import current_key, field_of, parse_settings
+from streamlog.small_files import UnusableFile
 
 OTHER_VARIABLES: Final = frozenset(
     ENVIRONMENT_PREFIX + name
@@ -127,14 +130,30 @@ def resolve(
     return ResolvedSettings(config, settings)
 
 
-def problems(
-    flags: Mapping[str, str], environment: Mapping[str, str], file: Path | None
-) -> list[str]:
-    """All that `resolve` would refuse, one after the other; empty: nothing.
+class Findings(NamedTuple):
+    """The result of `check_settings`."""
 
-    Raises CommandFailed when the file can not be read at all.
+    problems: list[str]
+    """Each of these would keep a node from starting."""
+    notes: list[str]
+    settings_in_file: int
+
+
+def check_settings(
+    flags: Mapping[str, str], environment: Mapping[str, str], file: Path
+) -> Findings:
+    """Check the settings, and the files that they name.
+
+    Raises CommandFailed when the file of settings can not be read at all.
     """
-    texts, origins = _gather(flags, environment, file)
+    written = read_file(file)
+    texts, origins = _gather(flags, environment, file, written)
+    of_files, notes = _file_problems(texts, origins)
+    found = [*_setting_problems(texts, origins), *of_files]
+    return Findings(found, [*notes, *unknown_variables(environment)], len(written))
+
+
+def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -> list[str]:
     found: list[str] = []
     for key, text in texts.items():
         try:
@@ -149,6 +168,23 @@ def problems(
     return found
 
 
+def _file_problems(
+    texts: Mapping[str, str], origins: dict[str, Origin]
+) -> tuple[list[str], list[str]]:
+    try:
+        paths = paths_in_use(NodeConfig.from_text(texts))
+    except StreamlogError:
+        paths = {}
+        for key in PATH_KEYS:
+            with suppress(StreamlogError):  # It is reported as a setting, and it may be a secret.
+                if texts.get(key):
+                    paths[key] = NODE_SETTINGS[key].parse(texts[key])
+    errors, notes = check_files(paths)
+    if "certs.dir" in origins:
+        origins = dict.fromkeys(paths, origins["certs.dir"]) | origins
+    return [_told(error, origins) for error in errors], notes
+
+
 def unknown_variables(environment: Mapping[str, str]) -> list[str]:
     """What to say about variables that look like settings and are none."""
     known = [variable_of(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS]
@@ -158,6 +194,8 @@ def unknown_variables(environment: Mapping[str, str]) -> list[str]:
             "STREAMLOG_BOOTSTRAP names the nodes that clients talk to; a new cluster is formed with"
             f" {variable_of('new.cluster')}"
         )
+    if environment.get("STREAMLOG_CONFIG") == "":
+        notes.append("STREAMLOG_CONFIG is set but empty, so it names no file of settings")
     others = OTHER_VARIABLES.union(FORMER_VARIABLES.values())
     for name in sorted(environment):
         if not name.startswith(ENVIRONMENT_PREFIX) or name in others:
@@ -171,19 +209,26 @@ def unknown_variables(environment: Mapping[str, str]) -> list[str]:
 
 
 def _gather(
-    flags: Mapping[str, str], environment: Mapping[str, str], file: Path | None
+    flags: Mapping[str, str],
+    environment: Mapping[str, str],
+    file: Path | None,
+    content: Mapping[str, str] | None = None,
 ) -> tuple[dict[str, str], dict[str, Origin]]:
-    """Text by key, and who wrote it. Raises CommandFailed."""
+    """Return the text and the origin of each setting that was given. Raises CommandFailed.
+
+    `content` is that of `file`, if the caller has read it already: a pipe can be read only once.
+    """
     texts: dict[str, str] = {}
     origins: dict[str, Origin] = {}
     if file is not None:
-        for written, text in read_file(file).items():
+        for written, text in (read_file(file) if content is None else content).items():
             key = current_key(written)
             texts[key], origins[key] = text, Origin("file", str(file))
     for key in NODE_SETTINGS:
         for variable in (FORMER_VARIABLES.get(key, ""), variable_of(key)):
-            if environment.get(variable):
-                texts[key] = environment[variable]
+            # A file of variables that was saved on Windows leaves a carriage return on each value.
+            if text := environment.get(variable, "").rstrip("\r\n"):
+                texts[key] = text
                 origins[key] = Origin("environment", variable)
     for key, text in flags.items():
         texts[key], origins[key] = text, Origin("flag", flag_of(key))
@@ -203,34 +248,28 @@ def _told(error: StreamlogError, origins: Mapping[str, Origin]) -> str:
 def read_file(path: Path) -> dict[str, str]:
     """Text by key of a TOML file. Raises CommandFailed."""
     try:
-        tables = tomllib.loads(path.read_text("utf-8-sig"))  # Editors put a mark before the text.
-        return _texts(path, tables)
-    except OSError as error:
-        raise CommandFailed(
-            f"can not read the configuration {path}: {error.strerror}", EXIT_USAGE
-        ) from error
-    except (ValueError, RecursionError) as error:  # Also thousands of digits, or of brackets.
-        hint = ""
-        if "overwrite a value" in str(error):
-            hint = (
-                '; a key is there twice, or continues another one and needs quotes: "bind.protocol"'
-            )
-        raise CommandFailed(f"{path} is not TOML: {error}{hint}", EXIT_USAGE) from error
+        return _texts(path, read_toml(path))
+    except UnusableFile as error:
+        raise CommandFailed(error.about(f"the configuration {path}"), EXIT_USAGE) from error
+    except (ValueError, RecursionError) as error:  # A number with thousands of digits.
+        raise CommandFailed(f"{path} is not TOML: {error}", EXIT_USAGE) from error
 
 
 def _texts(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
     texts: dict[str, str] = {}
     for key, value in _entries(tables):
         if isinstance(value, list) and all(isinstance(item, str) for item in value):
-            texts[key] = ",".join(value)
+            text = ",".join(value)
         elif isinstance(value, bool | int | str):
-            texts[key] = text_of(value)
+            text = text_of(value)
         else:
             raise CommandFailed(
                 f"{path}: {key} = {value!r} is not text, a whole number, true or false, or a list"
                 " of texts",
                 EXIT_USAGE,
             )
+        if texts.setdefault(key, text) != text:
+            raise CommandFailed(f"{path}: {key} is there twice, with different values", EXIT_USAGE)
     return texts
 
 

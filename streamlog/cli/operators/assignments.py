@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.json_problems import json_problem
+from streamlog.small_files import UnusableFile, decode_text, read_bytes, read_stream
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionAssignment
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
 FORM: Final = "TOPIC/PARTITION:NODE,NODE,..."
 _ASSIGNMENT: Final = re.compile(r"([^/:]+)/([0-9]{1,9}):([0-9]{1,9}(?:,[0-9]{1,9})*)")
 STANDARD_INPUT: Final = "-"
+FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 def parse_assignment(text: str) -> PartitionAssignment:
@@ -34,11 +37,18 @@ def read_assignments(path: str) -> list[PartitionAssignment]:
     """Those of a file, or of standard input ("-"): a JSON list of objects with "topic", "partition"
     and "nodes", or an object that has it as "assignments". Raises CommandFailed."""
     try:
-        text = sys.stdin.read() if path == STANDARD_INPUT else Path(path).read_text("utf-8-sig")
-        content = json.loads(text)
+        if path == STANDARD_INPUT:
+            data = read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX)
+        else:
+            data, _ = read_bytes(Path(path), bytes_max=FILE_BYTES_MAX, pipe=True)
+        content = json.loads(decode_text(data))
     except OSError as error:
         raise CommandFailed(f"{path}: {error.strerror}", EXIT_USAGE) from error
-    except ValueError as error:
+    except UnusableFile as error:
+        raise CommandFailed(f"{path} {error}", EXIT_USAGE) from error
+    except json.JSONDecodeError as error:
+        raise CommandFailed(f"{path} is not JSON: {json_problem(error)}", EXIT_USAGE) from error
+    except (ValueError, RecursionError) as error:
         raise CommandFailed(f"{path} is not JSON: {error}", EXIT_USAGE) from error
     if isinstance(content, dict):
         content = content.get("assignments")

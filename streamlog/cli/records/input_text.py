@@ -8,25 +8,11 @@ program sends.
 from __future__ import annotations
 
 import codecs
-import re
 from typing import Final
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.small_files import HEAD_BYTES, detect_encoding
 
-_MARKS: Final = (
-    (codecs.BOM_UTF8, None),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # begins as UTF-16's does
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-_HEAD_BYTES: Final = 4
-"""So many tell all encodings apart that are recognised."""
-_WIDE: Final = (
-    (re.compile(rb"([\t\n\r\x20-\x7e]\0){2}"), "utf-16-le"),
-    (re.compile(rb"(\0[\t\n\r\x20-\x7e]){2}"), "utf-16-be"),
-)
-"""Two characters that are ASCII, as files without a mark begin (RFC 4627, section 3)."""
 _MARKER: Final = 0xDC00
 """Half a surrogate pair, which no text holds: stands for a byte that can not be decoded."""
 
@@ -70,7 +56,7 @@ class Utf8Blocks:
         """The next part of the text; an empty block ends the input."""
         if self._head is not None:
             head = self._head + block
-            if block and len(head) < _HEAD_BYTES and _may_be_marked(head):
+            if block and len(head) < HEAD_BYTES and _may_be_marked(head):
                 self._head = head
                 return b""
             self._head = None
@@ -85,19 +71,16 @@ class Utf8Blocks:
     def _begin(self, head: bytes) -> bytes:
         """Choose the decoder; returns what follows the mark."""
         encoding = self._encoding
-        for mark, marked in _MARKS:
-            if head.startswith(mark):
-                head, encoding = head[len(mark) :], marked
-                break
-        else:
-            wide = next((name for form, name in _WIDE if form.match(head)), None)
-            if wide is not None and encoding is None:
-                self.error = (
-                    "it looks like UTF-16 without a byte-order mark: --encoding utf-16 reads it,"
-                    " --raw stores the bytes as they are"
-                )
-            elif encoding is not None and codecs.lookup(encoding).name in {"utf-16", "utf-32"}:
-                encoding = wide or f"{codecs.lookup(encoding).name}-le"  # what Windows writes
+        wide, mark_bytes = detect_encoding(head)
+        if mark_bytes:
+            head, encoding = head[mark_bytes:], None if wide == "utf-8" else wide
+        elif wide is not None and encoding is None:
+            self.error = (
+                "it looks like UTF-16 without a byte-order mark: --encoding utf-16 reads it,"
+                " --raw stores the bytes as they are"
+            )
+        elif encoding is not None and codecs.lookup(encoding).name in {"utf-16", "utf-32"}:
+            encoding = wide or f"{codecs.lookup(encoding).name}-le"  # what Windows writes
         if encoding is not None:
             self._encoding = encoding
             self._decoder = _decoder(encoding)
@@ -121,4 +104,7 @@ def _decoder(encoding: str) -> codecs.IncrementalDecoder:
 
 
 def _may_be_marked(head: bytes) -> bool:
-    return b"\0" in head or any(mark.startswith(head) for mark, _ in _MARKS)
+    return b"\0" in head or any(
+        mark.startswith(head)
+        for mark in (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+    )

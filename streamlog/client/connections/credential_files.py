@@ -1,22 +1,37 @@
-"""Reads certificates, keys, passwords and tokens. Errors show nothing of what a file holds."""
+"""Reads a client's certificates, keys, passwords and tokens.
+
+Every function that reads takes the `name` of the argument or option that named the file. It raises
+ValueError with that name and the path, and never with the content of the file. With `once`, the
+caller reads the file a single time, so it may be a pipe.
+"""
 
 from __future__ import annotations
 
-import codecs
 import shlex
 import stat
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from streamlog.client.security import File
+from streamlog.small_files import (
+    UnusableFile,
+    decode_text,
+    password_in,
+    pem_in,
+    read_bytes,
+    token_in,
+)
 
-FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 LOOK_MS: Final = 1_000
-"""A call has files read again when they were not for so long."""
+"""A call reads the files again when this much time has passed since they were last read."""
+
+ContentT = TypeVar("ContentT")
 
 
 def located(file: File) -> Path:
-    """Where it is, also after the program has changed its directory."""
+    """Return an absolute path, which stays valid after the program has changed its directory."""
     try:
         return Path(file).expanduser().absolute()
     except RuntimeError:  # no such home: reading it says so
@@ -24,25 +39,42 @@ def located(file: File) -> Path:
 
 
 def read_file(name: str, path: Path, *, secret: bool = False, once: bool = False) -> bytes:
-    """The content; `name` is that of the argument. `once`: a pipe will do. Raises ValueError."""
+    """Return a PEM file. A `secret` must not be readable by everybody."""
+    decode = partial(pem_in, opened_by_name=name != "ca_file")
+    return read_as(decode, name, path, secret=secret, once=once)
+
+
+def read_secret(name: str, path: Path, *, once: bool = False) -> str:
+    """Return the text of a file with several secrets, such as a list of API keys."""
+    # Comments may be in any encoding.
+    return read_as(partial(decode_text, fallback="latin-1"), name, path, secret=True, once=once)
+
+
+def read_password(name: str, path: Path, *, once: bool = False) -> str:
+    """Return the password in a file."""
+    return read_as(password_in, name, path, secret=True, once=once)
+
+
+def read_token(name: str, path: Path, *, once: bool = False) -> str:
+    """Return the API key or the JWT in a file."""
+    return read_as(token_in, name, path, secret=True, once=once)
+
+
+def read_as(
+    decode: Callable[[bytes], ContentT],
+    name: str,
+    path: Path,
+    *,
+    secret: bool = False,
+    once: bool = False,
+) -> ContentT:
+    """Return what `decode` makes of the bytes of a file."""
     try:
-        mode = path.stat().st_mode
-        if not (stat.S_ISREG(mode) or (once and stat.S_ISFIFO(mode))):
-            raise ValueError(f"{name} {path} is not a regular file")
+        content, mode = read_bytes(path, pipe=once)
         if secret and mode & stat.S_IROTH:
             raise ValueError(
                 f"{name} {path} can be read by everybody; type: chmod 600 {shlex.quote(str(path))}"
             )
-        with path.open("rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise ValueError(f"{name} {path} can not be read: {error.strerror}") from None
-    if len(content) > FILE_BYTES_MAX:
-        raise ValueError(f"{name} {path} has more than {FILE_BYTES_MAX:,} bytes")
-    return content.removeprefix(codecs.BOM_UTF8)
-
-
-def read_secret(name: str, path: Path, *, once: bool = False) -> str:
-    """The text of `read_file`, without the end of its line."""
-    content = read_file(name, path, secret=True, once=once)
-    return content.decode(errors="surrogateescape").rstrip("\r\n")
+        return decode(content)
+    except UnusableFile as error:
+        raise ValueError(f"{name} {path} {error}") from None

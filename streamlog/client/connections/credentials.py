@@ -13,7 +13,12 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from streamlog.client.callbacks import log_failure, name_of, own_error
-from streamlog.client.connections.credential_files import LOOK_MS, located, read_secret
+from streamlog.client.connections.credential_files import (
+    LOOK_MS,
+    located,
+    read_password,
+    read_token,
+)
 from streamlog.client.security import Security, TokenFunction, checked_password, checked_token
 from streamlog.client.transport import (
     LOGIN,
@@ -26,6 +31,7 @@ from streamlog.client.transport import (
 from streamlog.model import status_details
 from streamlog.model.access.scram import ScramClient, ScramFailed, salted_password
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
+from streamlog.small_files import password_warning
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGIN_TIMEOUT_MS: Final = 5_000
@@ -58,13 +64,19 @@ class _Secret:
         environment: Environment,
     ) -> None:
         self._name, self._checked, self._offload = f"{name}_file", checked, environment.offload
+        self._read_file = read_password if name == "password" else read_token
         file = getattr(security, self._name)
         self._path = located(file) if file else None
         self._value = self._read() if file else checked(name, getattr(security, name))
 
     def _read(self) -> str:
         assert self._path is not None
-        return self._checked(f"{self._name} {self._path}", read_secret(self._name, self._path))
+        return self._checked(self.origin, self._read_file(self._name, self._path))
+
+    @property
+    def origin(self) -> str:
+        """The argument and the path of the file; empty if the secret was given directly."""
+        return "" if self._path is None else f"{self._name} {self._path}"
 
     async def newest(self) -> str:
         if self._path is not None:
@@ -133,6 +145,15 @@ class Password:
         except TimeoutError:
             message = f"the login was not answered within {LOGIN_TIMEOUT_MS} ms"
             raise NotSent(DEADLINE_EXCEEDED, message) from None
+        except TransportError as error:
+            details = status_details.decode(error.details)
+            warning = self._secret.origin and password_warning(password)
+            if warning and details and details.reason == Reason.AUTHENTICATION_FAILED.name:
+                message = f"{error.message}; {self._secret.origin} {warning}"
+                raise refusal(
+                    Reason.AUTHENTICATION_FAILED, message, details.retry_after_ms or 0
+                ) from None
+            raise
         except (ScramFailed, DecodeError, ValueError) as error:
             message = f"{address} did not prove that it is a node of the user's cluster: {error}"
             raise refusal(Reason.AUTHENTICATION_FAILED, message) from None

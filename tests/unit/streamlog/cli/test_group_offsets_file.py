@@ -99,8 +99,10 @@ def test_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(CommandFailed, match=what):
             read_offsets(str(bad))
     path.write_bytes(b"orders,0,\xff")
-    with pytest.raises(CommandFailed, match="no UTF-8 at byte 9"):
+    with pytest.raises(CommandFailed, match=r"not text in UTF-8 \(line 1\)"):
         read_offsets(str(path))
+    path.write_bytes("orders,0,7\r\n\r\n".encode("utf-16"))
+    assert read_offsets(str(path)) == {("orders", 0): 7}
     monkeypatch.setattr(offsets_file, "FILE_BYTES_MAX", 5)
     with pytest.raises(CommandFailed, match="larger than 5 bytes"):
         read_offsets(str(path))

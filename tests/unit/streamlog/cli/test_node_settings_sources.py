@@ -14,7 +14,7 @@ from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.node.resolved_settings import (
     DEFAULT,
     Origin,
-    problems,
+    check_settings,
     read_file,
     resolve,
     unknown_variables,
@@ -186,15 +186,15 @@ def test_every_problem_is_found(tmp_path: Path) -> None:
     """Not only the first one, each with where it was written."""
     path = tmp_path / "node.toml"
     path.write_text("journal.files = 1\nelection.timeout = 5\nopen.files = 'x'\n")
-    found = problems({"bind": "nowhere"}, {}, path)
+    found = check_settings({"bind": "nowhere"}, {}, path).problems
     assert len(found) == 4
     assert f"journal.files = '1' is not allowed: 3 to 1024 (from file {path})" in found
     assert any("did you mean election.timeout.ms" in problem for problem in found)
     assert any(problem.endswith("(from flag --bind)") for problem in found)
     path.write_text("election.timeout.ms = 100\n")
-    (crossed,) = problems({}, {}, path)
+    (crossed,) = check_settings({}, {}, path).problems
     assert "at least 3 times heartbeat.interval.ms" in crossed
-    assert problems({"heartbeat.interval.ms": "10"}, {}, path) == []
+    assert check_settings({"heartbeat.interval.ms": "10"}, {}, path).problems == []
 
 
 def test_variables_that_are_no_settings() -> None:

@@ -36,11 +36,22 @@ async def test_what_editors_add_is_no_part_of_the_password(tmp_path: Path, text:
         assert credential == derive(mechanism, " pä ", credential.salt)
 
 
-@pytest.mark.parametrize("content", [b"", b"\r\n", b"MARKER\n\n", b"MARKER\xff"])
+@pytest.mark.parametrize("content", [b"", b"\r\n", b"MARKER\nMARKER\n", b"MARKER\xff"])
 async def test_a_file_without_a_password_is_refused(tmp_path: Path, content: bytes) -> None:
     with pytest.raises(StreamlogError, match=r"admin\.password\.file") as refusal:
         await ports_of(admin_password_file=private(tmp_path, content))
     assert "MARKER" not in refusal.value.message.replace(str(tmp_path), "")
+
+
+async def test_a_space_in_the_password_is_logged(tmp_path, caplog):
+    ports = await ports_of(
+        admin_password_file=private(tmp_path, "MARKER \r\n\r\n".encode("utf-16"))
+    )
+    credential = ports.admin_credentials[0]
+    assert credential == derive(credential.mechanism, "MARKER ", credential.salt)
+    (record,) = [each for each in caplog.records if each.msg == "password_file_suspicious"]
+    assert "has a space" in record.note
+    assert "MARKER" not in record.note
 
 
 async def test_unusable_files_are_named_with_their_setting(tmp_path: Path) -> None:

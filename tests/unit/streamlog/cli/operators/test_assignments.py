@@ -35,9 +35,8 @@ def test_what_is_printed_can_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyP
     path = tmp_path / "plan.json"
     path.write_text(json.dumps(to_json(TWO)))
     assert read_assignments(str(path)) == TWO
-    monkeypatch.setattr(
-        sys, "stdin", io.StringIO(json.dumps({"assignments": to_json(TWO), "carried_out": False}))
-    )
+    printed = json.dumps({"assignments": to_json(TWO), "carried_out": False})
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(printed.encode())))
     assert read_assignments("-") == TWO
 
 

@@ -95,6 +95,20 @@ async def test_wrong_credentials_are_told_at_once_and_not_tried_on(
 
 
 @simulated
+async def test_spaces_in_a_password_file_count_and_a_failed_login_says_so(
+    world: ClientWorld, tmp_path: Path
+) -> None:
+    (file := tmp_path / "password").touch(0o600)
+    file.write_text(f"{PASSWORD} \r\n")
+    security = Security(user="alice", password_file=file)
+    with pytest.raises(AuthenticationFailed, match="has a space or tab at the start or end"):
+        await world.client(security).admin().who_am_i()
+    await world.admin.set_password("alice", f"{PASSWORD} ")
+    await asyncio.sleep(60)
+    assert (await world.client(security).admin().who_am_i()).principal == "User:alice"
+
+
+@simulated
 async def test_a_node_must_prove_that_it_has_the_credential(world: ClientWorld) -> None:
     credential = replace(scram.derive(scram.SHA_256, PASSWORD, bytes(32)), server_key=bytes(32))
     await world.admin.alter_access(put=[User("alice", (credential,))], replace_users=True)

@@ -31,7 +31,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ),
         "empty": b"",
         "lines": b"MARKER\nMARKER\n",
-        "utf16": "MARKER".encode("utf-16"),
+        "latin": "MARKERä".encode("latin-1"),
         "huge": b"",
     }.items():
         files.write(tmp_path / name, content, files.PRIVATE)
@@ -47,7 +47,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ({"ca_file": "."}, "not a regular file"),
         ({"ca_file": "a.key"}, "no certificates"),
         ({"ca_file": "empty"}, "no certificates"),
-        ({"ca_file": "huge"}, "more than"),
+        ({"ca_file": "huge"}, "larger than"),
         ({"ca_file": ""}, "no path"),
         ({"ca_file": "a.crt", "tls": False}, "tls is off"),
         ({"tls": "false"}, "True or False"),
@@ -65,7 +65,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ({"user": "u", "password_file": "open"}, "chmod 600"),
         ({"user": "u", "password_file": "empty"}, "is empty"),
         ({"user": "u", "password_file": "lines"}, "one line"),
-        ({"user": "u", "password_file": "utf16"}, "UTF-8"),
+        ({"user": "u", "password_file": "latin"}, "UTF-8"),
         ({"token": "Bearer MARKER"}, "without 'Bearer'"),
         ({"token_file": "lines"}, "one word"),
         ({"token_file": "pipe"}, "not a regular file"),

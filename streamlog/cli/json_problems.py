@@ -1,0 +1,26 @@
+"""Explains why a text is not JSON, for the slips that people make when they type or paste it."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Final
+
+_CAUSES: Final = (
+    (r"[\u201c\u201d\u201e\u2018\u2019']", 'JSON needs straight double quotes (")'),
+    (r",?\s*[\]}]", "JSON allows no comma before a closing bracket, and no missing value"),
+    (r"//|/\*|#", "JSON allows no comments"),
+    (r"```", "remove the code fence (```) around the text"),
+    (r"[\u00a0\u202f\u200b]", "there is a no-break or zero-width space at that position"),
+    (r"True|False|None", "JSON writes true, false and null in lower case"),
+)
+
+
+def json_advice(rest: str) -> str:
+    """Return advice, after a semicolon, for text that begins where the parser stopped; or nothing."""
+    return next((f"; {advice}" for form, advice in _CAUSES if re.match(form, rest)), "")
+
+
+def json_problem(error: json.JSONDecodeError) -> str:
+    """Return the parser's message, with advice if the cause is a common one."""
+    return f"{error}{json_advice(error.doc[error.pos : error.pos + 80])}"

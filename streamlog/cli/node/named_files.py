@@ -1,0 +1,72 @@
+"""Checks the files that a node's settings name, for `streamlog config check`.
+
+The files are read with the node's own functions, so the check refuses what a start would refuse.
+Nothing is created or changed. Relative paths count from the current directory, as at a start.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from streamlog.host.secret_file import read_file, read_password_file, read_secret_file, unusable
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
+from streamlog.model.settings.security import CERTS_DIR_FILES
+from streamlog.model.settings.setting import PathSetting
+from streamlog.small_files import password_warning
+
+PATH_KEYS = tuple(key for key, each in NODE_SETTINGS.items() if isinstance(each, PathSetting))
+
+
+def paths_in_use(config: NodeConfig) -> dict[str, str]:
+    """Return the paths that a node with these settings opens, by setting."""
+    return {
+        key: config[key]
+        for key in PATH_KEYS
+        if config[key] and not (key.startswith("peer.") and config.peer_tls == "off")
+    }
+
+
+def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[str]]:
+    """Return an error for each unusable path, and notes about files that are merely suspicious."""
+    errors, notes = [], []
+    directory = paths.get("certs.dir")
+    if directory and not os.path.isdir(directory):  # noqa: PTH112 - `Path` raises without access
+        errors.append(unusable("certs.dir", directory, "is not a directory that can be read"))
+        implied = {Path(directory, name) for name in CERTS_DIR_FILES.values()}
+        paths = {key: path for key, path in paths.items() if Path(path) not in implied}
+    for key, path in paths.items():
+        try:
+            if key == "audit.file":
+                _check_writable(key, path)
+            elif key.endswith(".password.file"):
+                if warning := password_warning(read_password_file(key, path)):
+                    notes.append(f"{key}: {path} {warning}")
+            elif key != "certs.dir":
+                _check_pem(key, path)
+        except StreamlogError as error:
+            errors.append(error)
+    return errors, notes
+
+
+def _check_pem(key: str, path: str) -> None:
+    is_key = key.endswith(".key.file")
+    content = read_secret_file(key, path) if is_key else read_file(key, path)
+    kind = "private key" if is_key else "certificate"
+    if f"{kind.upper()}-----".encode() not in content:
+        raise unusable(key, path, f"holds no {kind} in PEM")
+
+
+def _check_writable(key: str, path: str) -> None:
+    file = Path(path)
+    if not os.access(file.parent, os.X_OK) or not file.parent.is_dir():
+        why = f"the directory {file.parent} does not exist or is not accessible"
+    elif file.is_dir():
+        why = "it is a directory"
+    elif not os.access(file if file.exists() else file.parent, os.W_OK):
+        why = "this user lacks the permission"
+    else:
+        return
+    raise unusable(key, path, f"can not be written: {why}")

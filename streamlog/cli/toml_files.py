@@ -1,0 +1,64 @@
+"""Reads the TOML files that people edit: a node's settings and the profiles.
+
+Valid TOML is read exactly. A file that is not valid gets a second attempt, with the slips repaired
+that have only one meaning: curly quotes, no-break spaces, and a dotted key that continues another
+key. If that fails too, the error names the line and the most likely cause.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from streamlog.small_files import UnusableFile, decode_text, read_bytes
+
+_PIECE: Final = re.compile(
+    r"""(?P<kept>"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#.*)"""
+    r"""|["\u201c\u201d\u201e](?P<double>[^"\u201c\u201d\n]*)["\u201c\u201d]"""
+    r"""|['\u2018\u2019\u201a](?P<single>[^'\u2018\u2019\n]*)['\u2018\u2019]"""
+    r"|[\u00a0\u2000-\u200b\u202f\u3000]"
+)
+_DOTTED_KEY: Final = re.compile(r"(?m)^[ \t]*([\w-]+(?:\.[\w-]+)+)(?=[ \t]*=)")
+_CAUSES: Final = (
+    (r"^\s*```", "remove the code fence (```) around the text"),
+    (r"[\u201c\u201d\u201e\u2018\u2019]", 'replace the curly quotes with straight ones (")'),
+    (r"^\s*(//|;)", "a comment begins with #"),
+    (r"^\s*[\w.-]+\s*:", "write = between a key and its value, not a colon"),
+    (r"=\s*(#.*)?$", "the value is missing"),
+    (r'=\s*"[^"]*\\', "put a text with backslashes in single quotes"),
+    (r"=\s*(True|False|TRUE|FALSE)\s*(#.*)?$", "write true and false in lower case"),
+    (r"""=\s*[^\s"'\[{]""", 'put a value that is not a plain number in quotes, as in key = "10s"'),
+)
+"""Patterns for the line that the parser refused, each with its advice. The first match counts."""
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """Return the tables of a file. Raises UnusableFile."""
+    text = decode_text(read_bytes(path, pipe=True)[0])
+    with suppress(ValueError, RecursionError):
+        return tomllib.loads(text)
+    # TOML refuses `bind` beside `bind.protocol` unless the longer key is in quotes.
+    text = _DOTTED_KEY.sub(r'"\1"', _PIECE.sub(_repaired, text))
+    try:
+        return tomllib.loads(text)
+    except (ValueError, RecursionError) as error:  # Also thousands of digits, or of brackets.
+        raise UnusableFile(f"is not TOML: {error}{_advice(str(error), text)}") from error
+
+
+def _repaired(piece: re.Match[str]) -> str:
+    if piece["double"] is not None:
+        return f'"{piece["double"]}"'
+    if piece["single"] is not None:
+        return f"'{piece['single']}'"
+    return piece["kept"] or " "
+
+
+def _advice(message: str, text: str) -> str:
+    if "overwrite a value" in message:
+        return "; a key is there twice, or a [table] has the name of a key"
+    number = re.search(r"at line (\d+)", message)
+    line = text.split("\n")[int(number[1]) - 1 if number else -1]
+    return next((f"; {advice}" for form, advice in _CAUSES if re.search(form, line)), "")

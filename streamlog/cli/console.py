@@ -76,6 +76,8 @@ def console(
     if wrong := [name for name in allow_host or () if ":" in name or "/" in name]:
         raise CommandFailed(f"--allow-host {wrong[0]!r} is more than a host's name", EXIT_USAGE)
     target = resolve_target(bootstrap, profile, os.environ)
+    if target.note:
+        typer.echo(f"note: {target.note}", err=True)
     texts = security.merged({"ca_file": ca_file, "tls": tls}, os.environ, target.of_profile)
     trust = {key: text for key, text in texts.items() if key in ("ca_file", "tls")}
     if endpoint.is_exposed and not endpoint.https:

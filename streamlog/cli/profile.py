@@ -130,6 +130,8 @@ def show_profile(
     row: dict[str, Any]
     if name is None:
         target = resolve_target(None, None, os.environ)
+        if target.note:
+            typer.echo(f"note: {target.note}", err=True)
         row = {"bootstrap": target.bootstrap, "from": target.source}
         texts = security.merged({}, os.environ, target.of_profile)
     else:

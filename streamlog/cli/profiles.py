@@ -16,8 +16,7 @@ from __future__ import annotations
 import os
 import re
 import tempfile
-import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from pathlib import Path
@@ -25,6 +24,8 @@ from typing import Any, Final
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.security import MEANINGS
+from streamlog.cli.toml_files import read_toml
+from streamlog.small_files import UnusableFile
 
 SECURITY_KEYS: Final = tuple(MEANINGS)
 NAME_CHARACTERS_MAX: Final = 64
@@ -35,7 +36,8 @@ _NAME: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTERS_MAX -
 class Profiles:
     """What the file says.
 
-    Invariant: `current` is None or a key of `bootstraps`.
+    In a file that was edited by hand, `current` may name no profile. Commands that need the current
+    profile then fail, and `streamlog profile use` can still correct it.
     """
 
     bootstraps: Mapping[str, str] = field(default_factory=dict)
@@ -108,32 +110,57 @@ def profiles_file(environment: Mapping[str, str]) -> Path:
 
 
 def load(path: Path) -> Profiles:
-    """The profiles of a file; none when there is no file. Raises CommandFailed."""
+    """Return the profiles in a file, or none if the file does not exist.
+
+    Raises CommandFailed for anything in the file that is not understood. A key that was ignored
+    could send commands to another cluster, or without TLS.
+    """
     try:
-        content = tomllib.loads(path.read_text("utf-8-sig"))
-    except FileNotFoundError:
-        return Profiles()
-    except OSError as error:
-        raise CommandFailed(
-            f"can not read the profiles in {path}: {error.strerror}", EXIT_USAGE
-        ) from error
-    except (ValueError, RecursionError) as error:
-        raise CommandFailed(f"{path} is not TOML: {error}", EXIT_USAGE) from error
-    profiles = content.get("profiles", {})
+        content = read_toml(path)
+    except UnusableFile as error:
+        if isinstance(error.__cause__, FileNotFoundError) and not path.is_symlink():
+            return Profiles()
+        raise CommandFailed(error.about(f"the file of profiles {path}"), EXIT_USAGE) from error
+    tables: dict[str, Any] = {}
+    for key, value in content.items():
+        if key == "profiles" and isinstance(value, dict):
+            tables |= _named_tables(value)
+        elif key != "current" or not isinstance(value, str):
+            raise CommandFailed(
+                f'{path}: {key!r} is not understood; the file holds current = "NAME" and a table'
+                " [profiles.NAME] for each profile",
+                EXIT_USAGE,
+            )
     bootstraps: dict[str, str] = {}
     security: dict[str, dict[str, str]] = {}
-    for name, value in profiles.items() if isinstance(profiles, dict) else ():
+    for name, value in tables.items():
         bootstraps[name] = _bootstrap_of(path, name, value)
         if texts := _security_of(path, name, value):
             security[name] = texts
-    current = content.get("current")
-    return Profiles(bootstraps, current if current in list(bootstraps) else None, security)
+    return Profiles(bootstraps, content.get("current"), security)
+
+
+def _named_tables(tables: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """TOML reads [profiles.eu.prod] as nested tables. It stands for the profile "eu.prod"."""
+    for name, value in tables.items():
+        if not isinstance(value, dict) or not value:
+            yield prefix + name, value
+            continue
+        nested = {key: each for key, each in value.items() if isinstance(each, dict)}
+        if own := {key: each for key, each in value.items() if key not in nested}:
+            yield prefix + name, own
+        yield from _named_tables(nested, f"{prefix}{name}.")
 
 
 def _bootstrap_of(path: Path, name: str, value: Any) -> str:
     bootstrap = value.get("bootstrap") if isinstance(value, dict) else None
+    if isinstance(bootstrap, list) and all(isinstance(each, str) for each in bootstrap):
+        return ",".join(bootstrap)
     if not isinstance(bootstrap, str):
-        raise CommandFailed(f'{path}: the profile {name!r} has no bootstrap = "…"', EXIT_USAGE)
+        keys = f"; its keys are {', '.join(value)}" if isinstance(value, dict) and value else ""
+        raise CommandFailed(
+            f'{path}: the profile {name!r} has no bootstrap = "HOST:PORT"{keys}', EXIT_USAGE
+        )
     return bootstrap
 
 
@@ -141,10 +168,11 @@ def _security_of(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, s
     texts = {}
     for key, value in table.items():
         where = f"{path}: {key} of the profile {name!r}"
+        if key == "bootstrap":
+            continue
         if key not in SECURITY_KEYS:
-            if near := get_close_matches(key, SECURITY_KEYS, n=1):
-                raise CommandFailed(f"{where} is unknown; did you mean {near[0]}?", EXIT_USAGE)
-        elif key == "tls":
+            raise CommandFailed(f"{where} is unknown; {_instead_of(key)}", EXIT_USAGE)
+        if key == "tls":
             texts[key] = str(value).lower()
         elif not isinstance(value, str):
             raise CommandFailed(f"{where} must be a text in quotes", EXIT_USAGE)
@@ -152,6 +180,14 @@ def _security_of(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, s
             is_path = key.endswith("_file") and not value.startswith("~")
             texts[key] = str(path.parent / value) if is_path else value
     return texts
+
+
+def _instead_of(key: str) -> str:
+    if key == "current":
+        return "move that line above the first [profiles.NAME]"
+    if near := get_close_matches(key.lower(), SECURITY_KEYS, n=1):
+        return f"did you mean {near[0]}?"
+    return f"a profile takes bootstrap, {', '.join(SECURITY_KEYS)}"
 
 
 def save(path: Path, profiles: Profiles) -> None:

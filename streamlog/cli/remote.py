@@ -81,9 +81,9 @@ def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
         given = {name: values.pop(name) for name in options}
         given.setdefault("user", given.get("login"))
         target = resolve_target(given["bootstrap"], given["profile"], os.environ)
-        target = target.secured(given, os.environ, ask=True)
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
+        target = target.secured(given, os.environ, ask=True)
         if "target" in parameters:
             values["target"] = target
         if "admin" in parameters:

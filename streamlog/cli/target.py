@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,7 +39,7 @@ class Target:
     source: str
     """Who gave the addresses, for people: "--bootstrap", "the profile 'prod'", ..."""
     note: str = ""
-    """What was given besides and not used; empty: nothing."""
+    """Why the user may expect another cluster; empty if there is no such reason."""
     of_profile: Mapping[str, str] = field(default_factory=dict)
     """What the profile says of TLS and login."""
     security: Security | None = None
@@ -95,20 +96,56 @@ def resolve_target(
     Args:
         bootstrap: Of the command line.
         profile: Of the command line.
-        environment: An empty variable counts as absent.
+        environment: An empty variable counts as absent, and the target's note says so.
 
     Raises CommandFailed: an address is none, no such profile, an unreadable file of profiles.
     """
+    target = _resolve(bootstrap, profile, environment)
+    if bootstrap is None and profile is None and (ignored := _ignored_variables(environment)):
+        note = (
+            f"{' and '.join(ignored)}, so the command uses {target.bootstrap}, from {target.source}"
+        )
+        return replace(target, note=note)
+    return target
+
+
+def _ignored_variables(environment: Mapping[str, str]) -> list[str]:
+    """Describe the variables that were probably meant to choose the cluster, and do not."""
+    known = (BOOTSTRAP_VARIABLE, PROFILE_VARIABLE)
+    if any(map(environment.get, known)):
+        return []
+    ignored = [f"{name} is set but empty" for name in known if name in environment]
+    for name in sorted(environment.keys() - known):
+        if name.upper().startswith("STREAMLOG_"):
+            word = name.upper().split("_")[1]
+            if near := get_close_matches(word, ("BOOTSTRAP", "PROFILE"), n=1, cutoff=0.8):
+                ignored.append(f"{name} is unknown (did you mean STREAMLOG_{near[0]}?)")
+    return ignored
+
+
+def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[str, str]) -> Target:
     variable = environment.get(BOOTSTRAP_VARIABLE, "")
     chosen, chooser = profile, "--profile"
     if chosen is None and environment.get(PROFILE_VARIABLE):
-        chosen, chooser = environment[PROFILE_VARIABLE], PROFILE_VARIABLE
+        chosen, chooser = environment[PROFILE_VARIABLE].rstrip("\r\n"), PROFILE_VARIABLE
     if bootstrap is not None or variable:
         text = variable if bootstrap is None else bootstrap
         source = BOOTSTRAP_VARIABLE if bootstrap is None else "--bootstrap"
-        note = f"{source} goes before --profile {profile}" if profile is not None else ""
         addresses = parse_addresses(text, source)
-        return Target(addresses, source, note, _security_at(addresses, chosen, environment))
+        note = ""
+        if profile is not None:
+            note = f"{source} goes before --profile {profile}"
+        elif chosen is not None and bootstrap is None:
+            note = f"{source} overrides the addresses of {PROFILE_VARIABLE}={chosen}"
+        known = profiles.Profiles()
+        try:
+            known = profiles.load(profiles.profiles_file(environment))
+            if chosen is not None:
+                known.bootstrap(chosen)
+        except CommandFailed:
+            if profile is not None:  # Otherwise the addresses are enough.
+                raise
+        return Target(addresses, source, note, _security_at(addresses, chosen, known))
     try:
         path = profiles.profiles_file(environment)
     except CommandFailed:
@@ -121,20 +158,25 @@ def resolve_target(
     elif known.current is not None:
         chosen, source = known.current, f"the current profile {known.current!r} ({path})"
     else:
-        of_profile = _security_at((DEFAULT,), None, environment)
-        return Target((DEFAULT,), "the default", of_profile=of_profile)
-    addresses = parse_addresses(known.bootstrap(chosen), source)
+        note = ""
+        if known.bootstraps and DEFAULT not in known.bootstraps.values():
+            note = (
+                f"no profile is current, so the command uses {DEFAULT};"
+                " 'streamlog profile use NAME' chooses one"
+            )
+        return Target((DEFAULT,), "the default", note, _security_at((DEFAULT,), None, known))
+    try:
+        addresses_text = known.bootstrap(chosen)
+    except CommandFailed as failure:
+        raise CommandFailed(f"{failure.message} (from {source})", EXIT_USAGE) from None
+    addresses = parse_addresses(addresses_text, source)
     return Target(addresses, source, of_profile=known.security.get(chosen, {}))
 
 
 def _security_at(
-    addresses: tuple[str, ...], chosen: str | None, environment: Mapping[str, str]
+    addresses: tuple[str, ...], chosen: str | None, known: profiles.Profiles
 ) -> Mapping[str, str]:
     """Of the profile that was chosen, else of the current or the only one with these addresses."""
-    try:
-        known = profiles.load(profiles.profiles_file(environment))
-    except CommandFailed:
-        return {}  # who gives addresses needs no profiles
     fitting = [
         name
         for name, own in known.bootstraps.items()

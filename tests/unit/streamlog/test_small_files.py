@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from streamlog.cli import profiles
 from streamlog.cli.certs import directory
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.properties import security_settings
@@ -35,6 +36,7 @@ SAVED = {
 KEY = "slk_0123456789abcdef_" + "a" * 64
 READERS = {
     "settings": (read_file, 'rack = "Köln"\n[election]\ntimeout.ms = 900\n'),
+    "profiles": (profiles.load, 'current = "a"\n[profiles.a]\nbootstrap = "h:1"\n'),
     "client password": (lambda path: read_password("file", path), "pass wört\n"),
     "node password": (lambda path: read_password_file("file", str(path)), "pass wört\n"),
     "token": (lambda path: read_token("file", path), f"{KEY}\n"),

@@ -95,17 +95,82 @@ def test_names_that_are_refused(name: str) -> None:
         ("current = ", "is not TOML"),
         ("[profiles.x]\nport = 1", "the profile 'x' has no bootstrap"),
         ("[profiles]\nx = 1", "the profile 'x' has no bootstrap"),
+        ('[profiles.x]\nboostrap = "h:1"', "its keys are boostrap"),
+        ('curent = "x"', "'curent' is not understood"),
+        ('[profile.x]\nbootstrap = "h:1"', "'profile' is not understood"),
+        ('[[profiles]]\nbootstrap = "h:1"', "'profiles' is not understood"),
+        ('[profiles.x]\nbootstrap = "h:1"\ncurrent = "x"', "move that line above"),
+        ('[profiles.x]\nbootstrap = "h:1"\nTLS = true', "did you mean tls"),
+        ('[profiles.x]\nbootstrap = "h:1"\nssl = true', "ssl of the profile 'x' is unknown"),
     ],
 )
 def test_files_that_can_not_be_used(tmp_path: Path, content: str, words: str) -> None:
-    """Named; a current profile that does not exist is none."""
+    """The error names the file and what is wrong with it."""
     path = stored(tmp_path)
     path.write_text(content)
     with pytest.raises(CommandFailed, match=words) as caught:
         load(path)
     assert str(path) in caught.value.message
-    path.write_text('current = "gone"')
-    assert load(path) == Profiles()
+
+
+def test_a_misspelt_current_profile_is_an_error_that_can_be_corrected(tmp_path: Path) -> None:
+    path = stored(tmp_path)
+    path.write_text(path.read_text().replace('current = "two"', 'current = "twoo"'))
+    with pytest.raises(CommandFailed, match="no profile 'twoo'; did you mean 'two'") as caught:
+        resolve_target(None, None, environment(tmp_path))
+    assert str(path) in caught.value.message
+    assert load(path).using("two").current == "two"
+
+
+def test_a_link_to_a_missing_file_is_not_an_empty_file(tmp_path: Path) -> None:
+    path = stored(tmp_path)
+    path.unlink()
+    path.symlink_to(tmp_path / "unmounted")
+    with pytest.raises(CommandFailed, match="can not read the file of profiles"):
+        resolve_target(None, None, environment(tmp_path))
+
+
+def test_a_named_profile_must_exist_even_beside_addresses(tmp_path: Path) -> None:
+    """Otherwise the command would go on without the profile's TLS and login."""
+    path = stored(tmp_path)
+    with pytest.raises(CommandFailed, match="no profile 'onne'"):
+        resolve_target("h:1", "onne", environment(tmp_path))
+    path.write_text("current = ")
+    with pytest.raises(CommandFailed, match="is not TOML"):
+        resolve_target("h:1", "one", environment(tmp_path))
+    assert resolve_target("h:1", None, environment(tmp_path)).bootstrap == "h:1"
+
+
+@pytest.mark.parametrize(
+    ("variables", "words"),
+    [
+        ({"STREAMLOG_BOOTSTRAP": ""}, "STREAMLOG_BOOTSTRAP is set but empty, so the command uses"),
+        ({"STREAMLOG_PROFILE": ""}, "STREAMLOG_PROFILE is set but empty"),
+        ({"STREAMLOG_BOOSTRAP": "h:1"}, "did you mean STREAMLOG_BOOTSTRAP?"),
+        ({"STREAMLOG_BOOTSTRAP_SERVERS": "h:1"}, "did you mean STREAMLOG_BOOTSTRAP?"),
+        ({"streamlog_profile": "one"}, "did you mean STREAMLOG_PROFILE?"),
+        ({"STREAMLOG_BOOTSTRAP": TWO, "STREAMLOG_PROFILE": "one"}, "overrides the addresses of"),
+    ],
+)
+def test_a_variable_that_does_not_choose_the_cluster_is_reported(tmp_path, variables, words):
+    stored(tmp_path)
+    target = resolve_target(None, None, environment(tmp_path, **variables))
+    assert target.bootstrap == TWO
+    assert words in target.note
+    assert resolve_target(ONE, None, environment(tmp_path, **variables)).note == ""
+
+
+def test_profiles_without_a_current_one_are_reported(tmp_path: Path) -> None:
+    save(stored(tmp_path), Profiles({"one": ONE}))
+    assert "no profile is current" in resolve_target(None, None, environment(tmp_path)).note
+
+
+def test_a_profile_that_was_typed_by_hand(tmp_path: Path) -> None:
+    """It has a dotted name without quotes, a list of addresses, and curly quotes."""
+    path = stored(tmp_path)
+    text = 'current = \u201ceu.prod\u201d\r\n[profiles.eu.prod]\r\nbootstrap = ["a:1", "b:2"]\r\n'
+    path.write_bytes(text.encode("utf-16"))
+    assert load(path) == Profiles({"eu.prod": "a:1,b:2"}, "eu.prod")
 
 
 def test_precedence(tmp_path: Path) -> None:
@@ -132,7 +197,6 @@ def test_precedence(tmp_path: Path) -> None:
     assert variable.note == "STREAMLOG_BOOTSTRAP goes before --profile two"
     option = resolve_target("h:2", None, every)
     assert (option.bootstrap, option.source, option.note) == ("h:2", "--bootstrap", "")
-    assert resolve_target(None, None, base | {"STREAMLOG_BOOTSTRAP": ""}) == current
 
 
 @pytest.mark.parametrize("bootstrap", ["nonsense", "host:99999", "host:0", ":1", "a b:1"])

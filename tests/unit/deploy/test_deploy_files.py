@@ -18,7 +18,12 @@ import pytest
 import yaml
 
 from streamlog.cli.failure import EXIT_USAGE
-from streamlog.cli.node.resolved_settings import problems, read_file, resolve, unknown_variables
+from streamlog.cli.node.resolved_settings import (
+    check_settings,
+    read_file,
+    resolve,
+    unknown_variables,
+)
 from streamlog.cli.node.settings import flag_of
 from streamlog.host.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
 from streamlog.model.settings.address import host_of, port_of
@@ -41,7 +46,7 @@ SERVER_OPTIONS = {"--config", "--data-dir", "--log-format", "--log-level"} | {
 
 def test_the_shared_settings_are_right() -> None:
     """The check that operators run finds nothing; nothing in it says who a node is."""
-    assert problems({}, {}, NODE_TOML) == []
+    assert check_settings({}, {}, NODE_TOML).problems == []
     texts = read_file(NODE_TOML)
     own = {"node.id", "advertised", "controllers", "bootstrap", "rack", "insecure"}
     assert not own & set(texts)

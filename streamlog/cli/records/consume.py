@@ -221,6 +221,8 @@ def consume(
 
 def _printer_of(output: Form, template: str | None) -> Printer:
     """Raises CommandFailed."""
+    if template == "json" and output is not Form.RAW:  # It is how `produce` names this form.
+        output, template = Form.JSON, None
     if template is not None and output is not Form.TEXT:
         raise CommandFailed(f"--format is for -o text, not for -o {output}", EXIT_USAGE)
     match output:

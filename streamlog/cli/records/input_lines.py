@@ -12,6 +12,7 @@ import os
 import re
 import sys
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
@@ -43,7 +44,24 @@ def open_input(file: Path | None) -> int:
         raise CommandFailed(f"can not read {file}: {error.strerror}", EXIT_USAGE) from error
 
 
-class LineSplitter:
+class Input(ABC):
+    """Cuts the blocks of an input into items, which are numbered from 1. An item is one record at most."""
+
+    unit = "line"
+    """What the items are called. The option `--from-UNIT` resumes at one of them."""
+    error = ""
+    """Why there is no item after the last one."""
+
+    @abstractmethod
+    def feed(self, block: bytes) -> list[bytes]:
+        """Return the items that are complete now. An empty block ends the input."""
+
+    def place(self, number: int) -> str:
+        """Name an item of the last `feed`, or the one after them, for a message."""
+        return f"{self.unit} {number}"
+
+
+class LineSplitter(Input):
     """Blocks in, whole lines out, without their ends.
 
     Invariant: the lines are the same wherever the blocks end.
@@ -80,8 +98,6 @@ class LineSplitter:
         self._rest_bytes = 0
         self._number = 0
         """Of lines that were split off."""
-        self.error = ""
-        """Why there is no line after the last."""
 
     def feed(self, block: bytes) -> list[bytes]:
         """The lines that are complete now; an empty block ends the input."""
@@ -160,8 +176,8 @@ class LineSplitter:
         return lines[:end]
 
 
-async def read_lines(descriptor: int, splitter: LineSplitter) -> AsyncIterator[list[bytes]]:
-    """Whole lines as they come. Raises LineUnreadable, for the line after the last.
+async def read_lines(descriptor: int, splitter: Input) -> AsyncIterator[list[bytes]]:
+    """Yield whole items as they come. Raises LineUnreadable, for the item after the last.
 
     A thread reads, because whether a descriptor can be polled depends on what it is. It is a
     daemon on the bare descriptor: Ctrl-C must not wait for a terminal, nor for a lock of `sys`.

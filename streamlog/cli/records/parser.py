@@ -1,4 +1,4 @@
-r"""A line of input as a record: all of it, key and value, by a template, or a JSON object.
+r"""A line of input as a record: all of it, key and value, or by a template.
 
 Templates are those of `record_template`, with the fields that a record can be given. A field ends
 where the text behind it begins for the first time; the last one ends with the line.
@@ -7,18 +7,16 @@ where the text behind it begins for the first time; the last one ends with the l
 from __future__ import annotations
 
 import base64
-import binascii
-import json
 import re
-from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Collection
+from itertools import islice
+from typing import Final, NamedTuple
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.records.template import Field, Literal, Piece, parse_template
 
 Headers = list[tuple[str, bytes | None]]
 
-JSON: Final = "json"
 LETTERS: Final = {
     "k": "key; also %k{hex}, %k{base64}",
     "v": "value; as the key",
@@ -26,6 +24,8 @@ LETTERS: Final = {
     "T": "time in Unix milliseconds",
     "h": "value of a header: %h{NAME}",
 }
+SHOWN_CHARACTERS_MAX: Final = 60
+LISTED_NAMES_MAX: Final = 12
 _OPTION: Final = "--format"
 _NUMBER: Final = rb"([0-9]{1,18})"
 _ENCODED: Final = ("hex", "base64")
@@ -45,7 +45,19 @@ class LineUnreadable(Exception):
     """The line is no record; the message says why, and does not repeat the line."""
 
 
-Parser = Callable[[bytes], ParsedRecord]
+Parser = Callable[[bytes], ParsedRecord | None]
+"""Makes a record of an item of the input, or returns None for one that holds no data."""
+
+
+def shown(text: str) -> str:
+    """Quote a piece of the input for a message, and shorten it if it is long."""
+    return repr(text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:SHOWN_CHARACTERS_MAX]}…")
+
+
+def listed(names: Collection[str]) -> str:
+    """Quote the first few names for a message."""
+    more = ", …" if len(names) > LISTED_NAMES_MAX else ""
+    return ", ".join(map(shown, islice(names, LISTED_NAMES_MAX))) + more
 
 
 def value_parser(key: bytes | None) -> Parser:
@@ -66,8 +78,9 @@ def separator_parser(separator: bytes) -> Parser:
 def with_null(parse: Parser, marker: bytes) -> Parser:
     """Keys and values that are the marker are null."""
 
-    def parse_nulls(line: bytes) -> ParsedRecord:
-        record = parse(line)
+    def parse_nulls(line: bytes) -> ParsedRecord | None:
+        if (record := parse(line)) is None:
+            return None
         if record.key == marker:
             record = record._replace(key=None)
         return record._replace(value=None) if record.value == marker else record
@@ -80,8 +93,9 @@ def with_defaults(
 ) -> Parser:
     """Headers for every record; partition and time for those whose line does not say."""
 
-    def parse_complete(line: bytes) -> ParsedRecord:
-        record = parse(line)
+    def parse_complete(line: bytes) -> ParsedRecord | None:
+        if (record := parse(line)) is None:
+            return None
         return record._replace(
             headers=[*(record.headers or ()), *headers] or None,
             partition=partition if record.partition is None else record.partition,
@@ -92,12 +106,7 @@ def with_defaults(
 
 
 def template_parser(template: str) -> Parser:
-    """By a template, or what `consume -o json` prints when it is "json".
-
-    Raises CommandFailed; the parser raises LineUnreadable.
-    """
-    if template == JSON:
-        return parse_json
+    """Read lines by a template. Raises CommandFailed; the parser raises LineUnreadable."""
     pieces = _checked(template)
     fields = [piece for piece in pieces if isinstance(piece, Field)]
     pattern = re.compile(b"".join(map(_pattern, pieces)), re.DOTALL)
@@ -154,7 +163,7 @@ def _checked(template: str) -> list[Piece]:
 
 def ends_with_bytes(template: str) -> bool:
     """Whether a carriage return at the end of a line may belong to the last field."""
-    last = None if template == JSON else _checked(template)[-1]
+    last = _checked(template)[-1]
     return isinstance(last, Field) and (
         last.letter == "h" or (last.letter in "kv" and last.argument not in _ENCODED)
     )
@@ -171,76 +180,7 @@ def _decode(text: bytes, field: Field) -> bytes:
         if field.argument == "hex":
             return bytes.fromhex(text.decode())
         return base64.b64decode(text, validate=True) if field.argument == "base64" else text
-    except (ValueError, binascii.Error):
+    except ValueError:
         raise LineUnreadable(
             f"its {LETTERS[field.letter].partition(';')[0]} is no {field.argument}"
         ) from None
-
-
-def parse_json(line: bytes) -> ParsedRecord:
-    """An object as `consume -o json` prints it, or `kcat -J`; its topic, partition and offset are
-    left aside.
-
-    Raises LineUnreadable.
-    """
-    try:
-        content = json.loads(line.decode(errors="surrogateescape"))
-    except (ValueError, RecursionError) as error:
-        wanted = "each line is an object, as 'jq -c' prints them"
-        raise LineUnreadable(f"it is no JSON: {error}; {wanted}") from None
-    if not isinstance(content, dict):
-        raise LineUnreadable("it is no JSON object")
-    value, time, errors = "value", "timestamp_ms", "strict"
-    headers = _list_of(content, "headers")
-    if "payload" in content and "value" not in content:
-        # kcat writes bytes as they are, also those that are not UTF-8, and names and values of
-        # headers in turn.
-        value, time, errors = "payload", "ts", "surrogateescape"
-        if len(headers) % 2:
-            raise LineUnreadable("a header has no name")
-        pairs = zip(headers[::2], headers[1::2], strict=True)
-        headers = [{"name": name, "value": each} for name, each in pairs]
-    if value not in content:
-        raise LineUnreadable('its "value" is missing')
-    if not all(isinstance(each, dict) and isinstance(each.get("name"), str) for each in headers):
-        raise LineUnreadable("a header has no name")
-    return ParsedRecord(
-        _bytes_of(content, "key", errors),
-        _bytes_of(content, value, errors),
-        [(header["name"], _bytes_of(header, "value", errors)) for header in headers] or None,
-        None,
-        _time_of(content, time),
-    )
-
-
-def _list_of(content: dict[str, Any], field: str) -> list[Any]:
-    given = content.get(field) or []
-    if not isinstance(given, list):
-        raise LineUnreadable(f'its "{field}" is no list')
-    return given
-
-
-def _time_of(content: dict[str, Any], field: str) -> int | None:
-    time_ms = content.get(field)
-    if time_ms is None or (isinstance(time_ms, int) and not isinstance(time_ms, bool)):
-        return time_ms
-    raise LineUnreadable(f'its "{field}" is no whole number')
-
-
-def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
-    """Text is taken as UTF-8; anything else but null is JSON again."""
-    value = content.get(field)
-    if value is None:
-        return None
-    if not isinstance(value, str):
-        return json.dumps(value, ensure_ascii=False).encode()
-    if content.get(f"{field}_encoding") == "base64":
-        try:
-            return base64.b64decode(value, validate=True)
-        except (ValueError, binascii.Error):
-            raise LineUnreadable(f'its "{field}" is no base64') from None
-    try:
-        return value.encode(errors=errors)
-    except UnicodeEncodeError:
-        wrong = "is not UTF-8, which --encoding changes, or holds half a surrogate pair"
-        raise LineUnreadable(f'its "{field}" {wrong}') from None

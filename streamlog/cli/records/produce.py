@@ -1,11 +1,10 @@
-"""`streamlog produce`: lines of standard input or of a file become records."""
+"""`streamlog produce`: lines, CSV rows or JSON objects become records."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import os
-import stat
 import sys
 from enum import StrEnum
 from pathlib import Path
@@ -19,13 +18,23 @@ from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, whole_numb
 from streamlog.cli.output import Output, OutputOption, echo, size_text
 from streamlog.cli.progress import Progress
 from streamlog.cli.records import parser
-from streamlog.cli.records.input_lines import LineSplitter, open_input, read_lines
+from streamlog.cli.records.input_lines import open_input, read_lines
+from streamlog.cli.records.input_options import (
+    Columns,
+    ColumnTypes,
+    DecimalMark,
+    Delimiter,
+    InputOptions,
+    KeyField,
+    SkipLines,
+    TimestampField,
+    TimestampFormat,
+    TimeZone,
+)
 from streamlog.cli.records.pacing import Pacer
-from streamlog.cli.records.parser import Parser
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.producing import Production
 from streamlog.cli.records.report import ProduceReport
-from streamlog.cli.records.template import unescape
 from streamlog.cli.remote import on_cluster, policy, run
 from streamlog.cli.target import Target
 from streamlog.model.places import TIMES
@@ -51,6 +60,8 @@ def register(application: typer.Typer) -> None:
             "streamlog produce orders --key-separator : < orders.txt",
             "streamlog produce orders --file orders.txt -H source=import --null NULL",
             "streamlog produce orders --file orders.tsv -f '%k\\t%h{kind}\\t%v\\n' --rate 500",
+            "streamlog produce rides --file rides.csv -f csv --key-field bike --timestamp-field start",
+            "streamlog produce readings --file readings.json -f json --key-field sensor",
             "streamlog consume orders --from start:end -o json | streamlog produce copy -f json",
             "echo hello | streamlog produce greetings --report -o json",
         ),
@@ -75,9 +86,11 @@ def produce(
         typer.Option(
             "--format",
             "-f",
-            metavar="TEMPLATE",
-            help=r"What a line looks like, as '%k\t%v\n'; the fields are below. Or json: what"
-            " 'consume -o json' prints, or 'kcat -J'.",
+            metavar="FORMAT",
+            help="csv or tsv: each row becomes a JSON object. json: objects, one per line or in an"
+            " array. They are stored whole, unless they are records as 'consume -o json' or"
+            " 'kcat -J' prints them; json-values and json-records choose one of the two."
+            r" Or a template for each line, such as '%k\t%v\n'; its fields are listed below.",
         ),
     ] = None,
     header: Annotated[
@@ -90,7 +103,7 @@ def produce(
         str | None,
         typer.Option(
             metavar="TEXT",
-            help=r"A key or value that is this is null; without escapes: \N is \N.",
+            help=r"A key, value or CSV cell with this text is null. It takes no escapes: \N is \N.",
         ),
     ] = None,
     partition: Annotated[
@@ -160,9 +173,26 @@ def produce(
     ] = False,
     output: OutputOption = Output.TABLE,
     *,
+    key_field: KeyField = None,
+    timestamp_field: TimestampField = None,
+    timestamp_format: TimestampFormat = None,
+    time_zone: TimeZone = None,
+    delimiter: Delimiter = None,
+    columns: Columns = None,
+    skip_lines: SkipLines = None,
+    decimal_mark: DecimalMark = None,
+    column_type: ColumnTypes = None,
+    from_object: Annotated[
+        int,
+        typer.Option(
+            metavar="N",
+            parser=whole_number(1),
+            help="Begin with this object of a JSON array, as --from-line begins with a line.",
+        ),
+    ] = 1,
     target: Target,
 ) -> None:
-    r"""Write each line of the input as a record.
+    r"""Write lines, CSV rows or JSON objects as records.
 
     Lines are sent as they come. The command ends with its input, when a majority of the replicas
     has every record on disk: that is what exit code 0 says. Ctrl-C ends it, too, with exit code 130,
@@ -177,19 +207,30 @@ def produce(
     """
     headers = [parse_header(text) for text in header or []]
     stamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
-    if raw and encoding is not None:
-        raise CommandFailed("--raw and --encoding exclude each other", EXIT_USAGE)
-    separator = None if key_separator is None else _separator(key_separator)
-    parse = _parser(key, separator, template, null)
+    if from_line > 1 and from_object > 1:
+        raise CommandFailed("--from-line and --from-object exclude each other", EXIT_USAGE)
+    options = InputOptions(
+        template=template,
+        key=key,
+        key_separator=key_separator,
+        null=null,
+        encoding=encoding,
+        raw=raw,
+        key_field=key_field,
+        timestamp_field=timestamp_field,
+        timestamp_format=timestamp_format,
+        time_zone=time_zone,
+        timestamp=timestamp,
+        delimiter=delimiter,
+        columns=columns,
+        skip_lines=skip_lines,
+        decimal_mark=decimal_mark,
+        column_type=column_type or None,
+    )
+    source = open_input(file)
+    splitter, parse = options.reader(source, file, lambda note: echo(f"note: {note}", err=True))
     if headers or partition is not None or stamp_ms is not None:
         parse = parser.with_defaults(parse, headers, partition, stamp_ms)
-    source = open_input(file)
-    splitter = LineSplitter(
-        lambda note: echo(f"note: {note}", err=True),
-        encoding=encoding,
-        windows=_ends(template, source),
-        raw=raw,
-    )
     if os.isatty(source):
         echo(
             "reading from the terminal: each line becomes a record; Ctrl-D ends the input", err=True
@@ -219,10 +260,11 @@ def produce(
             production = Production(
                 producer,
                 writer,
+                splitter,
                 parse,
                 progress,
-                separator=separator,
-                from_line=from_line,
+                separator=options.separator,
+                start=("object", from_object) if from_object > 1 else ("line", from_line),
                 pacer=pacer,
                 report=ProduceReport(topic, output, each=report),
             )
@@ -247,44 +289,6 @@ class OldRecords(logging.Handler):
         else:
             return
         echo(f"note: records {cause} They are deleted soon after they are stored", err=True)
-
-
-def _separator(text: str) -> bytes:
-    """Between key and value. Raises CommandFailed."""
-    separator = unescape("--key-separator", text)
-    if not separator:
-        raise CommandFailed("--key-separator is empty", EXIT_USAGE)
-    if b"\n" in separator:
-        raise CommandFailed("--key-separator has a newline: no line holds one", EXIT_USAGE)
-    return separator
-
-
-def _ends(template: str | None, source: int) -> bool | None:
-    """Whether lines end as Windows has them; None: as the first line does."""
-    if template is None:
-        return None
-    if template.endswith((r"\r\n", "\r\n")) or not parser.ends_with_bytes(template):
-        return True
-    # What somebody saved may have been saved on Windows; what a program sends is as the template
-    # says, and a carriage return at the end of a value belongs to it.
-    return None if stat.S_ISREG(os.fstat(source).st_mode) else False
-
-
-def _parser(
-    key: str | None, separator: bytes | None, template: str | None, null: str | None
-) -> Parser:
-    """How lines are read. Raises CommandFailed when the options contradict each other."""
-    named = {"--key": key, "--key-separator": separator, "--format": template}
-    given = [option for option, value in named.items() if value is not None]
-    if len(given) > 1:
-        raise CommandFailed(f"{' and '.join(given)} exclude each other", EXIT_USAGE)
-    if separator is not None:
-        parse = parser.separator_parser(separator)
-    elif template is not None:
-        parse = parser.template_parser(template)
-    else:
-        parse = parser.value_parser(None if key is None else os.fsencode(key))
-    return parse if null is None else parser.with_null(parse, os.fsencode(null))
 
 
 def parse_header(text: str) -> tuple[str, bytes | None]:

@@ -6,18 +6,20 @@ import asyncio
 import gc
 import os
 import signal
+from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_INTERRUPTED, CommandFailed
+from streamlog.cli.failure import EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 from streamlog.cli.output import counted, echo
 from streamlog.cli.records.parser import LineUnreadable, Parser
 
 if TYPE_CHECKING:
     from streamlog.cli.progress import Progress
+    from streamlog.cli.records.input_lines import Input
     from streamlog.cli.records.pacing import Pacer
     from streamlog.cli.records.report import ProduceReport
     from streamlog.client import Producer
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 
 QUIET_S: Final = 1.0
 """After Ctrl-C; a command that goes on for longer says why."""
+BLANKS_KEPT: Final = 1_000_000
+"""The numbers of this many lines without a record are kept, to count records after a failure."""
 
 
 class Production:
@@ -37,22 +41,25 @@ class Production:
         self,
         producer: Producer,
         writer: TopicWriter,
+        splitter: Input,
         parse: Parser,
         progress: Progress,
         *,
         separator: bytes | None,
-        from_line: int,
+        start: tuple[str, int],
         pacer: Pacer | None,
         report: ProduceReport,
     ) -> None:
-        """`separator`: what every line should have, so that its record has a key. `from_line`:
-        those before it are passed over."""
+        """`separator` is what every line should have, so that its record has a key. `start` is the
+        unit and the number of the first item to send, as `--from-line` or `--from-object` gave it."""
         self._producer = producer
         self._writer = writer
+        self._input = splitter
         self._parse = parse
         self._progress = progress
         self._separator = separator
-        self._from_line = from_line
+        self._from_unit, self._from_line = start
+        self._blanks: deque[int] = deque(maxlen=BLANKS_KEPT)
         self._pacer = pacer
         self._report = report
         self._number = 0
@@ -82,7 +89,7 @@ class Production:
         try:
             await self._send_lines(source)
         except LineUnreadable as error:
-            why = f"line {self._number + 1} is no record: {error}; "
+            why = f"{self._input.place(self._number + 1)} is no record: {error}; "
         except BrokenPipeError as error:
             self._interrupted, end = True, error
         await self._settle()
@@ -91,8 +98,8 @@ class Production:
             raise end or typer.Exit(self._exit_code)
         self._report.finish(self._progress.size_bytes, self._progress.seconds)
         if self._number < self._from_line - 1 and not why:
-            lines = counted(self._number, "line")
-            why = f"--from-line {self._from_line}: the input has {lines}; "
+            lines = counted(self._number, self._input.unit)
+            why = f"--from-{self._from_unit} {self._from_line}: the input has {lines}; "
         if why or self._report.failed:
             raise CommandFailed(why + self.outcome())
 
@@ -103,6 +110,7 @@ class Production:
             async with asyncio.timeout(None) as reading:
                 self._report.stop = lambda: reading.reschedule(loop.time())
                 async for lines in source:
+                    self._check_unit()
                     passed = min(max(0, self._from_line - 1 - self._number), len(lines))
                     self._number += passed
                     await self._send(lines[passed:] if passed else lines)
@@ -112,6 +120,14 @@ class Production:
             pass
         finally:
             self._report.stop = None
+
+    def _check_unit(self) -> None:
+        if self._from_line > 1 and self._from_unit != (unit := self._input.unit):
+            raise CommandFailed(
+                f"--from-{self._from_unit} does not fit this input, which is counted in {unit}s;"
+                f" give --from-{unit}; nothing was stored",
+                EXIT_USAGE,
+            )
 
     def _interrupt(self, number: signal.Signals) -> None:
         """Read no more; the second time: do not wait either."""
@@ -153,14 +169,15 @@ class Production:
         if report.first_error is not None:
             perhaps = ", but perhaps stored" if report.first_error.indefinite else ""
             text = (
-                f"{counted(report.failed, 'record')} not acknowledged{perhaps}; the first, of line"
-                f" {report.first_line}: {report.first_error}; {text}"
+                f"{counted(report.failed, 'record')} not acknowledged{perhaps}; the first, of"
+                f" {self._input.unit} {report.first_line}: {report.first_error}; {text}"
             )
         next_line = self._number + 1 if report.may_go_on else report.first_line
         if next_line <= self._from_line or (self._at_end and report.may_go_on):
             return text
-        text += f", --from-line {next_line} goes on"
-        again = 0 if report.may_go_on else records - (next_line - self._from_line)
+        text += f", --from-{self._input.unit} {next_line} goes on"
+        blanks = sum(number >= next_line for number in self._blanks)
+        again = 0 if report.may_go_on else self._number + 1 - next_line - blanks - report.failed
         return text + (f" and stores {again} of them again" if again > 0 else "")
 
     async def _send(self, lines: list[bytes]) -> None:
@@ -185,13 +202,17 @@ class Production:
         try:
             for line in lines:
                 try:
-                    key, value, headers, partition, timestamp_ms = parse(line)
+                    record = parse(line)
                 except LineUnreadable:
                     if line.strip():
                         raise
+                    record = None  # A blank line that cannot be a record is none.
+                if record is None:
                     number += 1
-                    blank += 1  # and no record, as it can be none
+                    blank += 1
+                    self._blanks.append(number)
                     continue
+                key, value, headers, partition, timestamp_ms = record
                 if key is None and self._separator is not None:
                     self._tell_keyless(line, number + 1)
                 send(

@@ -10,8 +10,8 @@ import pytest
 
 from streamlog.cli import failure
 from streamlog.cli.records import parser, printer
-from streamlog.cli.records.parser import parse_json
 from streamlog.cli.records.positions import parse_range
+from tests.fakes.loaded_input import load
 
 PAGE = (Path(__file__).parents[4] / "docs" / "command-line.md").read_text()
 
@@ -59,6 +59,6 @@ def test_places(place: str) -> None:
 def test_a_record() -> None:
     """The one that is shown can be read."""
     shown = section("Records in JSON").partition("```json\n")[2].partition("```")[0]
-    record = parse_json(json.dumps(json.loads(shown)).encode())
+    (record,) = load(json.dumps(json.loads(shown)), "json").records
     assert record.value == b"\x00\xff"
     assert record.headers == [("source", b"app")]

@@ -9,9 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.records.json_input import JsonInput
 from streamlog.cli.records.parser import (
     LineUnreadable,
     ParsedRecord,
+    Parser,
     ends_with_bytes,
     separator_parser,
     template_parser,
@@ -25,6 +27,7 @@ from streamlog.cli.records.printer import (
     raw_printer,
     template_printer,
 )
+from streamlog.cli.records.record_fields import RecordFields
 from streamlog.client import ConsumerRecord
 
 RECORD = ConsumerRecord(
@@ -37,6 +40,13 @@ RECORD = ConsumerRecord(
     (("a", b"1"), ("b", None), ("a", b"\x02")),
 )
 NULLS = ConsumerRecord("t", 0, 0, 0, None, None, ())
+
+
+def parser_of(form: str) -> Parser:
+    """Of a template, or of records in JSON."""
+    if form == "json":
+        return JsonInput(RecordFields(), print, are_records=True).parse
+    return template_parser(form)
 
 
 @pytest.mark.parametrize(
@@ -157,9 +167,7 @@ def test_json_goes_there_and_back(
     """`consume -o json | produce -f json` copies a topic."""
     record = ConsumerRecord("t", 1, 2, timestamp_ms, key, value, tuple(headers))
     line = json_printer(record).removesuffix(b"\n")
-    assert template_parser("json")(line) == ParsedRecord(
-        key, value, headers or None, None, timestamp_ms
-    )
+    assert parser_of("json")(line) == ParsedRecord(key, value, headers or None, None, timestamp_ms)
 
 
 @given(key=st.binary(max_size=20), value=st.binary(max_size=20))
@@ -232,13 +240,13 @@ def test_templates_that_read_nothing(template: str, words: str) -> None:
 def test_lines_that_are_no_records(template: str, line: bytes, words: str) -> None:
     """Said of the line; whoever reads it adds its number."""
     with pytest.raises(LineUnreadable) as caught:
-        template_parser(template)(line)
+        parser_of(template)(line)
     assert words in str(caught.value)
 
 
 def test_json_values_that_are_no_text() -> None:
     """Are stored as JSON: what another program wrote need not be quoted twice."""
-    parsed = template_parser("json")(b'{"key": 7, "value": {"a": [1, true]}}')
+    parsed = parser_of("json")(b'{"key": 7, "value": {"a": [1, true]}}')
     assert parsed == ParsedRecord(b"7", b'{"a": [1, true]}')
 
 
@@ -246,7 +254,7 @@ def test_whose_a_carriage_return_may_be() -> None:
     """The last field's, if it takes bytes as they are."""
     for template in ("%v", r"%k\t%v\n", "%h{hex}", "%p%%%k"):
         assert ends_with_bytes(template)
-    for template in ("json", "%v{hex}", "%v %T", "[%v]"):
+    for template in ("%v{hex}", "%v %T", "[%v]"):
         assert not ends_with_bytes(template)
 
 
@@ -256,11 +264,11 @@ def test_json_of_kcat() -> None:
         b'{"topic":"t","partition":0,"offset":1,"tstype":"create","ts":1700000000123,"broker":1,'
         b'"headers":["a","1","b",null],"key":"k\xff","payload":"a\\tb\\n\xe9\\u0000\xc3\xa9"}'
     )
-    assert template_parser("json")(line) == ParsedRecord(
+    assert parser_of("json")(line) == ParsedRecord(
         b"k\xff", b"a\tb\n\xe9\0\xc3\xa9", [("a", b"1"), ("b", None)], None, 1_700_000_000_123
     )
     tombstone = b'{"ts":5,"key":"","payload":null}'
-    assert template_parser("json")(tombstone) == ParsedRecord(b"", None, None, None, 5)
+    assert parser_of("json")(tombstone) == ParsedRecord(b"", None, None, None, 5)
 
 
 def test_lines_without_a_template() -> None:

@@ -1,0 +1,126 @@
+"""Reads the time of a record from the text of a field, for `produce --timestamp-field`.
+
+Without a format, only forms that have one meaning are accepted: ISO 8601, and Unix times whose size
+shows their unit. A date such as 01/02/2026 needs `--timestamp-format`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta, tzinfo
+from decimal import Decimal
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.records.parser import LineUnreadable, shown
+from streamlog.model.places import TIME_MS_MAX
+
+_UNITS: Final = {
+    "s": Decimal(1_000),
+    "ms": Decimal(1),
+    "us": Decimal("1e-3"),
+    "ns": Decimal("1e-6"),
+}
+"""Milliseconds in each unit."""
+_UNIT_BY_DIGITS: Final = {10: "s", 13: "ms", 16: "us", 19: "ns"}
+"""Unix times have these lengths from the year 2001 to the year 2286."""
+_NUMBER: Final = re.compile(r"([0-9]{1,19})(\.[0-9]{1,9})?")
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class FieldTimes:
+    """Converts the text of one field into Unix milliseconds."""
+
+    def __init__(
+        self, field: str, form: str | None, zone: str | None, note: Callable[[str], None]
+    ) -> None:
+        """Check the options. Raises CommandFailed.
+
+        Args:
+            field: The name of the field.
+            form: A unit of Unix time or a pattern for `strptime`; None accepts the unambiguous forms.
+            zone: The zone of times that are written without one; None is this machine's.
+            note: Called, once for each, with the assumptions that were made.
+        """
+        if form is not None and form not in _UNITS and not re.search("%[YyG]", form):
+            raise CommandFailed(
+                f"--timestamp-format {form!r} is neither a unit (s, ms, us, ns) nor a pattern with a"
+                " year, such as '%d.%m.%Y %H:%M'",
+                EXIT_USAGE,
+            )
+        self.field = field
+        self._form, self._zone, self._note = form, None if zone is None else _zone(zone), note
+        self._noted: set[str] = set()
+
+    def read(self, text: str) -> int:
+        """Return the time that the text stands for. Raises LineUnreadable."""
+        time_ms = None
+        with suppress(ValueError, OverflowError, OSError, re.error):
+            time_ms = self._converted(text.strip())
+        if time_ms is not None and 0 <= time_ms <= TIME_MS_MAX:
+            return time_ms
+        if time_ms is not None:
+            why = "is not between the years 1970 and 9999"
+        elif self._form is not None:
+            why = f"does not match --timestamp-format {self._form!r}"
+        else:
+            why = (
+                "is neither ISO 8601 (2026-01-31T12:00Z) nor a recent Unix time; describe it with"
+                " --timestamp-format, such as '%d/%m/%Y %H:%M', '%m/%d/%Y' or s for seconds"
+            )
+        raise LineUnreadable(f"its {self.field!r} is {shown(text)}, which {why}")
+
+    def _converted(self, text: str) -> int | None:
+        if self._form is not None and self._form not in _UNITS:
+            return self._of_moment(datetime.strptime(text, self._form), text)  # noqa: DTZ007
+        number = _NUMBER.fullmatch(text)
+        if number is None:
+            iso = re.sub(r" ?(UTC|GMT|z)$", "Z", text)
+            return None if self._form else self._of_moment(datetime.fromisoformat(iso), text)
+        unit = self._form or _UNIT_BY_DIGITS.get(len(number[1]))
+        if unit is None:
+            return None
+        if self._form is None and unit != "ms":
+            self._note_once(f"{self.field!r} is read as Unix time in the unit {unit!r}")
+        return int(Decimal(text) * _UNITS[unit])
+
+    def _of_moment(self, moment: datetime, text: str) -> int:
+        if moment.tzinfo is None:
+            first, second = (self._zoned(moment.replace(fold=fold)) for fold in (0, 1))
+            if first.timestamp() != second.timestamp():
+                raise LineUnreadable(
+                    f"its {self.field!r} is {shown(text)}, which occurs twice or never because the"
+                    " clocks change then; add its offset, or give a fixed one, as --time-zone +01:00"
+                )
+            if self._zone is None and not self._noted & {"zone"}:
+                self._noted.add("zone")
+                self._note(
+                    f"{self.field!r} has no time zone, so it is read as local time"
+                    f" ({first.tzname()}); --time-zone chooses another zone"
+                )
+            moment = first
+        return (moment - _EPOCH) // timedelta(milliseconds=1)
+
+    def _zoned(self, moment: datetime) -> datetime:
+        return moment.astimezone() if self._zone is None else moment.replace(tzinfo=self._zone)
+
+    def _note_once(self, note: str) -> None:
+        if note not in self._noted:
+            self._noted.add(note)
+            self._note(note)
+
+
+def _zone(name: str) -> tzinfo | None:
+    if name.upper() in {"UTC", "Z"}:
+        return UTC
+    try:
+        return datetime.strptime(name, "%z").tzinfo if name[:1] in "+-" else ZoneInfo(name)
+    except (ValueError, KeyError, OSError):
+        raise CommandFailed(
+            f"--time-zone {name!r} is unknown; give UTC, an offset such as +01:00, or a name such as"
+            " Europe/Oslo",
+            EXIT_USAGE,
+        ) from None

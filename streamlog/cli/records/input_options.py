@@ -1,0 +1,253 @@
+"""The options of `produce` that say how its input is read, and the reader that they choose."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.options import whole_number
+from streamlog.cli.records import parser
+from streamlog.cli.records.csv_cells import ColumnType
+from streamlog.cli.records.csv_input import CsvInput, CsvOptions
+from streamlog.cli.records.field_times import FieldTimes
+from streamlog.cli.records.input_lines import Input, LineSplitter
+from streamlog.cli.records.json_input import JsonInput
+from streamlog.cli.records.parser import Parser
+from streamlog.cli.records.record_fields import RecordFields
+from streamlog.cli.records.template import unescape
+
+_CSV: Final = {"csv": None, "tsv": "\t"}
+"""The formats of tables, each with its delimiter if that is not detected."""
+_JSON: Final = {"json": None, "json-records": True, "json-values": False}
+"""The formats of JSON, each with whether its objects are records if that is not detected."""
+_SUFFIXES: Final = {".csv": "csv", ".tsv": "tsv", ".json": "json"}
+
+KeyField = Annotated[
+    str | None,
+    typer.Option(metavar="NAME", help="Take each record's key from this CSV column or JSON field."),
+]
+TimestampField = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME",
+        help="Take each record's time from this CSV column or JSON field: ISO 8601 or Unix time.",
+    ),
+]
+TimestampFormat = Annotated[
+    str | None,
+    typer.Option(
+        metavar="FORM",
+        help="How --timestamp-field is written: a pattern such as '%d.%m.%Y %H:%M', or a unit of"
+        " Unix time (s, ms, us, ns).",
+    ),
+]
+TimeZone = Annotated[
+    str | None,
+    typer.Option(
+        metavar="ZONE",
+        help="The zone of a --timestamp-field that has none: UTC, +01:00, Europe/Oslo. Default: this"
+        " machine's.",
+    ),
+]
+Delimiter = Annotated[
+    str | None,
+    typer.Option(
+        metavar="CHARACTER",
+        help="CSV: the character between cells. Default: comma, semicolon, tab or |, as in the header.",
+    ),
+]
+Columns = Annotated[
+    str | None,
+    typer.Option(metavar="NAME,...", help="CSV: the column names of a file that has no header."),
+]
+SkipLines = Annotated[
+    int | None,
+    typer.Option(
+        metavar="N", parser=whole_number(0), help="CSV: ignore this many lines above the table."
+    ),
+]
+DecimalMark = Annotated[
+    str | None,
+    typer.Option(
+        metavar="MARK",
+        help="CSV: '.' or ','. When it is given, numbers may also have thousands separators.",
+    ),
+]
+ColumnTypes = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="NAME=TYPE",
+        help="CSV: store every cell of a column as string, number or bool. May be repeated.",
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InputOptions:
+    """The values of the options of `produce` that have the same names. None means not given."""
+
+    template: str | None = None
+    """The value of `--format`."""
+    key: str | None = None
+    key_separator: str | None = None
+    null: str | None = None
+    encoding: str | None = None
+    raw: bool = False
+    key_field: str | None = None
+    timestamp_field: str | None = None
+    timestamp_format: str | None = None
+    time_zone: str | None = None
+    timestamp: str | None = None
+    delimiter: str | None = None
+    columns: str | None = None
+    skip_lines: int | None = None
+    decimal_mark: str | None = None
+    column_type: Sequence[str] | None = None
+
+    @property
+    def separator(self) -> bytes | None:
+        """The bytes between key and value. Raises CommandFailed."""
+        if self.key_separator is None:
+            return None
+        separator = unescape("--key-separator", self.key_separator)
+        if not separator:
+            raise _wrong("--key-separator is empty")
+        if b"\n" in separator:
+            raise _wrong("--key-separator has a newline: no line holds one")
+        return separator
+
+    def reader(
+        self, source: int, file: Path | None, note: Callable[[str], None]
+    ) -> tuple[Input, Parser]:
+        """Return what splits the input, and what makes a record of each item.
+
+        Args:
+            source: The descriptor of the input.
+            file: The name of the input, if it has one.
+            note: Called with what the user should know.
+
+        Raises:
+            CommandFailed: An option is wrong, or options contradict each other.
+        """
+        form = (self.template or "").lower()
+        self._check(form)
+        if form in _CSV:
+            table = CsvInput(self._csv_options(form), self._fields(note), note)
+            return table, table.parse
+        splitter: Input
+        parse: Parser
+        if form in _JSON:
+            fields = self._fields(note)
+            are_records = False if fields.names else _JSON[form]
+            splitter = objects = JsonInput(
+                fields, note, encoding=self.encoding, raw=self.raw, are_records=are_records
+            )
+            parse = objects.parse
+        else:
+            parse = self._line_parser()
+            windows = _ends(self.template, source)
+            splitter = LineSplitter(note, encoding=self.encoding, windows=windows, raw=self.raw)
+            suggested = file and _SUFFIXES.get(file.suffix.lower())
+            if suggested and not self._given("template", "key_separator", "raw"):
+                note(f"each line of {file} is stored as it is; -f {suggested} reads its fields")
+        if self.null is not None:
+            parse = parser.with_null(parse, os.fsencode(self.null))
+        return splitter, parse
+
+    def _given(self, *names: str) -> list[str]:
+        """Return the flags of those of the named options that were given."""
+        return [
+            "--format" if name == "template" else f"--{name.replace('_', '-')}"
+            for name in names
+            if getattr(self, name) is not None and getattr(self, name) is not False
+        ]
+
+    def _check(self, form: str) -> None:
+        if form and "%" not in form and form not in (*_CSV, *_JSON):
+            raise _wrong(
+                f"--format {self.template!r} is unknown; use {', '.join([*_CSV, *_JSON])}, or a"
+                r" template such as '%k\t%v\n'"
+            )
+        for names in (("raw", "encoding"), ("key", "key_separator", "template")):
+            if len(given := self._given(*names)) > 1:
+                raise _wrong(f"{' and '.join(given)} exclude each other")
+        of_tables = self._given("delimiter", "columns", "skip_lines", "decimal_mark", "column_type")
+        if of_tables and form not in _CSV:
+            raise _wrong(f"{of_tables[0]} needs -f csv")
+        if self.raw and form in _CSV:
+            raise _wrong(f"--raw and -f {form} exclude each other")
+        of_fields = self._given("key_field", "timestamp_field")
+        if of_fields and form not in (*_CSV, "json", "json-values"):
+            raise _wrong(f"{of_fields[0]} needs -f csv, -f json or -f json-values")
+        of_times = self._given("timestamp_format", "time_zone")
+        if of_times and self.timestamp_field is None:
+            raise _wrong(f"{of_times[0]} needs --timestamp-field")
+
+    def _line_parser(self) -> Parser:
+        if self.separator is not None:
+            return parser.separator_parser(self.separator)
+        if self.template is not None:
+            return parser.template_parser(self.template)
+        return parser.value_parser(None if self.key is None else os.fsencode(self.key))
+
+    def _fields(self, note: Callable[[str], None]) -> RecordFields:
+        times = None
+        if self.timestamp_field is not None:
+            times = FieldTimes(self.timestamp_field, self.timestamp_format, self.time_zone, note)
+        return RecordFields(self.key_field, times, time_is_optional=self.timestamp is not None)
+
+    def _csv_options(self, form: str) -> CsvOptions:
+        delimiter = _CSV[form]
+        if self.delimiter is not None:
+            written = r"\t" if self.delimiter == "tab" else self.delimiter
+            delimiter = os.fsdecode(unescape("--delimiter", written))
+            if len(delimiter) != 1 or not delimiter.isascii() or delimiter in '"\r\n ':
+                raise _wrong(
+                    f"--delimiter {self.delimiter!r} is not allowed; give one ASCII character such as"
+                    r" ';' or '\t', but no quote, space or line end"
+                )
+        if self.decimal_mark not in {None, ".", ","}:
+            raise _wrong(f"--decimal-mark {self.decimal_mark!r} is neither '.' nor ','")
+        columns = None
+        if self.columns is not None:
+            columns = [name.strip() for name in self.columns.split(",")]
+            if not all(name and name.isprintable() for name in columns):
+                raise _wrong(f"--columns {self.columns!r} is not a list of names, such as id,city")
+        types = {}
+        for text in self.column_type or ():
+            name, _, kind = text.rpartition("=")
+            if not name or kind not in list(ColumnType):
+                allowed = ", ".join(ColumnType)
+                raise _wrong(f"--column-type {text!r} is not NAME=TYPE; the types are {allowed}")
+            types[name] = ColumnType(kind)
+        return CsvOptions(
+            delimiter=delimiter,
+            columns=columns,
+            skip_lines=self.skip_lines or 0,
+            decimal_mark=self.decimal_mark,
+            types=types,
+            null=self.null,
+            encoding=self.encoding,
+        )
+
+
+def _ends(template: str | None, source: int) -> bool | None:
+    """Return whether lines end as on Windows, or None if the first line decides."""
+    if template is None:
+        return None
+    if template.endswith((r"\r\n", "\r\n")) or not parser.ends_with_bytes(template):
+        return True
+    # What somebody saved may have been saved on Windows; what a program sends is as the template
+    # says, and a carriage return at the end of a value belongs to it.
+    return None if stat.S_ISREG(os.fstat(source).st_mode) else False
+
+
+def _wrong(message: str) -> CommandFailed:
+    return CommandFailed(message, EXIT_USAGE)

@@ -1,0 +1,217 @@
+"""Reads JSON for `produce`: one object per line, an array of objects, or indented objects.
+
+An object is one of two things. A *record* has the fields that `consume -o json` or `kcat -J` prints,
+and is taken apart into key, value, headers and time. Any other object is a *value*, and is stored
+whole, with the digits and escapes that it was written with.
+
+Invariant: no field is left out without a note or an error, except a record's place in the topic
+that it was read from.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NoReturn
+
+from streamlog.cli.json_problems import json_advice
+from streamlog.cli.records.input_lines import BLOCK_BYTES, Input, LineSplitter
+from streamlog.cli.records.input_text import Utf8Blocks
+from streamlog.cli.records.json_objects import ObjectSplitter
+from streamlog.cli.records.json_records import PLACE, foreign_fields, record_of_json
+from streamlog.cli.records.parser import LineUnreadable, ParsedRecord, listed
+from streamlog.cli.records.record_fields import RecordFields, field_named
+
+_LINE_BREAK: Final = re.compile(rb"[\r\n][ \t\r\n]*")
+DROPPED_NAMES_MAX: Final = 100
+"""After notes about this many fields, further ones get none."""
+
+
+def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        seen: set[str] = set()
+        for name, _ in pairs:
+            if name in seen:
+                raise LineUnreadable(f"it has the field {listed([name])} twice")
+            seen.add(name)
+    return fields
+
+
+def _refuse_constant(name: str) -> NoReturn:
+    raise LineUnreadable(f"it holds {name}, which JSON does not allow; write null or a string")
+
+
+_RECORDS: Final = json.JSONDecoder(object_pairs_hook=_without_repeats)
+_VALUES: Final = json.JSONDecoder(
+    object_pairs_hook=_without_repeats,
+    parse_int=str,
+    parse_float=str,
+    parse_constant=_refuse_constant,
+)
+"""Numbers stay text, so that a key has the digits that the file has."""
+
+
+class JsonInput(Input):
+    """Splits the input into objects, and makes a record of each."""
+
+    def __init__(
+        self,
+        fields: RecordFields,
+        note: Callable[[str], None],
+        *,
+        encoding: str | None = None,
+        raw: bool = False,
+        are_records: bool | None = None,
+    ) -> None:
+        """Prepare the reading. Raises CommandFailed for an unknown encoding.
+
+        Args:
+            fields: The fields of a value that give the key and the time.
+            note: Called with what the user should know.
+            encoding: As `Utf8Blocks` takes it.
+            raw: As `LineSplitter` takes it.
+            are_records: Whether the objects are records or values. With None the first object
+                decides for all, so that one topic does not get a mix.
+        """
+        self._fields, self._note, self._are_records = fields, note, are_records
+        self._drops_fields = bool(are_records)
+        self._dropped: set[str] = set()
+        self._text = Utf8Blocks(encoding)
+        self._lines = LineSplitter(self._note_of_lines, encoding=encoding, windows=True, raw=raw)
+        self._objects: ObjectSplitter | None = None
+        self._head: list[bytes] | None = []
+        """The first blocks, until they show the layout."""
+        self._head_text = b""
+        self._count = 0
+        """The number of objects that `feed` has returned."""
+
+    def _note_of_lines(self, note: str) -> None:
+        if self._are_records:  # A value that is not UTF-8 is refused, and not stored as it is.
+            self._note(note)
+
+    def feed(self, block: bytes) -> list[bytes]:
+        """Return the lines or objects that are complete now. An empty block ends the input."""
+        if self._head is not None:
+            items = self._begin(block)
+        elif self._objects is not None:
+            items = self._split(self._text.feed(block), final=not block)
+        else:
+            items = self._lines.feed(block)
+        self.error = self._lines.error or self.error
+        self._count += len(items)
+        if self._are_records is None:
+            self._decide(items)
+        return items
+
+    def _begin(self, block: bytes) -> list[bytes]:
+        assert self._head is not None
+        self._head.append(block)
+        self._head_text += self._text.feed(block)
+        first, newline, _ = self._head_text.lstrip().partition(b"\n")
+        is_known = newline or first.startswith(b"[") or len(self._head_text) > BLOCK_BYTES
+        if block and not is_known and not self._text.error:
+            return []
+        blocks, text, self._head, self._head_text = self._head, self._head_text, None, b""
+        continues = first.startswith(b"{") and first.rstrip().endswith((b"{", b"[", b","))
+        if first.startswith(b"[") or (continues and newline):
+            self._objects, self.unit = ObjectSplitter(), "object"
+            return self._split(text, final=not block)
+        return [line for each in blocks for line in self._lines.feed(each)]
+
+    def _split(self, text: bytes, *, final: bool) -> list[bytes]:
+        assert self._objects is not None
+        objects = self._objects.feed(text, final=final and not self._text.error)
+        self.error = self._objects.error or self._text.error
+        return objects
+
+    def place(self, number: int) -> str:
+        """Name an item of the last `feed`, or the one after them."""
+        if self._objects is None:
+            return super().place(number)
+        lines = [*self._objects.lines, self._objects.line]
+        return f"object {number} (line {lines[number - self._count - 2]})"
+
+    def _decide(self, items: list[bytes]) -> None:
+        """Let the first valid object decide, even one that `--from-line` passes over."""
+        for item in items:
+            with suppress(LineUnreadable):
+                content = self._load(_RECORDS, item.decode(errors="surrogateescape"))
+                has_value = "value" in content or "payload" in content
+                foreign = foreign_fields(content)
+                self._drops_fields = has_value and content.keys() >= PLACE
+                self._are_records = has_value and (self._drops_fields or not foreign)
+                if has_value and not self._are_records:
+                    self._note(
+                        f"each object is stored whole, because a record has no field"
+                        f" {listed(foreign)}; -f json-records stores only the value"
+                    )
+                return
+
+    def parse(self, item: bytes) -> ParsedRecord:
+        """Return the record of a line or an object. Raises LineUnreadable."""
+        if self._are_records:
+            return self._record(self._load(_RECORDS, item.decode(errors="surrogateescape")))
+        try:
+            content = self._load(_VALUES, item.decode())
+            value = item.strip() if self._objects is None else _LINE_BREAK.sub(b"", item)
+            return self._fields.record(value, partial(_text_of, content))
+        except UnicodeError:
+            raise LineUnreadable(
+                "it is not UTF-8; --encoding names another encoding, such as windows-1252"
+            ) from None
+
+    def _load(self, decoder: json.JSONDecoder, text: str) -> dict[str, Any]:
+        try:
+            content = decoder.decode(text)
+        except json.JSONDecodeError as error:
+            line = f"line {error.lineno} of the object, " if "\n" in text else ""
+            advice = json_advice(text[error.pos : error.pos + 80])
+            raise LineUnreadable(
+                f"it is no JSON: {error.msg.removesuffix(' at')} at {line}column {error.colno}"
+                + (advice or "; -f json reads one object per line, or an array of objects")
+            ) from None
+        except (ValueError, RecursionError) as error:
+            raise LineUnreadable(f"it is no JSON: {error}") from None
+        if not isinstance(content, dict):
+            raise LineUnreadable("it is no JSON object")
+        return content
+
+    def _record(self, content: dict[str, Any]) -> ParsedRecord:
+        whole = "-f json-values stores each object whole"
+        if "value" not in content and "payload" not in content:
+            raise LineUnreadable(f'its "value" is missing; {whole}')
+        dropped = foreign_fields(content)
+        if dropped and not self._drops_fields:
+            raise LineUnreadable(
+                f"it has the field {listed(dropped)}, which would be lost, because the objects"
+                f" before it were read as records; {whole}"
+            )
+        try:
+            record = record_of_json(content)
+        except LineUnreadable as error:
+            raise LineUnreadable(f"{error}; {whole}") from None
+        if not content.keys() >= PLACE:  # This "topic" or "offset" may be the user's own data.
+            dropped += sorted(content.keys() & (PLACE | {"broker", "tstype"}))
+        if dropped and (new := [name for name in dropped if name not in self._dropped]):
+            self._note_dropped(new, whole)
+        return record
+
+    def _note_dropped(self, names: list[str], advice: str) -> None:
+        if len(self._dropped) < DROPPED_NAMES_MAX:
+            self._dropped.update(names)
+            self._note(f"the field {listed(names)} is not stored; {advice}")
+
+
+def _text_of(content: dict[str, Any], name: str) -> str | None:
+    """Return the text of a field. A name with dots may lead into nested objects."""
+    outer, dot, inner = name.partition(".")
+    if dot and name not in content and isinstance(content.get(outer), dict):
+        return _text_of(content[outer], inner)
+    value = content[field_named(name, content)]
+    if isinstance(value, dict | list):
+        raise LineUnreadable(f"its {name!r} is an object or an array; name a text or a number")
+    return str(value).lower() if isinstance(value, bool) else value

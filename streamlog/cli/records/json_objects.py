@@ -1,0 +1,121 @@
+"""Cuts a JSON array, or a series of indented objects, into its objects as the input arrives.
+
+Only brackets and strings are followed here. Whether an object is valid is the parser's question, so
+a bad object can be passed over with `--from-object`.
+
+Invariant: the objects are the same wherever the blocks end, and at most one unfinished object is
+held in memory.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from streamlog.cli.json_problems import json_advice
+from streamlog.cli.records.input_lines import LINE_BYTES_MAX
+
+_SPACE: Final = re.compile(rb"[ \t\r\n]*")
+_TO_BRACKET: Final = re.compile(rb'(?:[^"\[\]{}]+|"[^"\\\n]*(?:\\.[^"\\\n]*)*")*')
+_IN_STRING: Final = re.compile(rb'[^"\\\n]*(?:\\.[^"\\\n]*)*')
+_NEXT: Final = {
+    "outside": {b"[": "opened", b"{": "outside"},
+    "opened": {b"{": "after object", b"]": "outside"},
+    "after object": {b",": "after comma", b"]": "outside"},
+    "after comma": {b"{": "after object", b"]": "outside"},
+}
+"""For each state between objects: the characters that may follow, and the state after each."""
+_EXPECTED: Final = {
+    "outside": "an object or an array of objects",
+    "opened": "an object",
+    "after object": "a comma or ]",
+    "after comma": "an object",
+}
+
+
+class ObjectSplitter:
+    """Takes blocks of UTF-8 and returns the text of each object that is complete."""
+
+    def __init__(self) -> None:
+        self.error = ""
+        """Why there is no object after the last one."""
+        self.lines: list[int] = []
+        """The line on which each object of the last `feed` begins."""
+        self.line = 1
+        """The line on which the unfinished object, or the `error`, begins."""
+        self._buffer = bytearray()
+        self._state = "outside"
+        self._start = 0
+        """Where in the buffer `line` is. Everything before it is done."""
+        self._position = 0
+        self._depth = 0
+        self._in_string = False
+
+    def feed(self, data: bytes, *, final: bool) -> list[bytes]:
+        """Return the objects that are complete now. `final` says that the input ends here."""
+        self._buffer += data
+        objects, self.lines = [], []
+        while (self._depth or self._find_object()) and self._find_end():
+            objects.append(bytes(self._buffer[self._start : self._position]))
+            self.lines.append(self.line)
+            self._advance()
+        del self._buffer[: self._start]
+        self._position -= self._start
+        self._start = 0
+        if self.error:
+            return objects
+        if len(self._buffer) > LINE_BYTES_MAX:
+            self.error = f"it is longer than {LINE_BYTES_MAX} bytes, or a bracket is not closed"
+        elif final and (self._depth or self._state != "outside"):
+            missing = "it is complete" if self._depth else "the ] that closes the array"
+            self.error = f"the input ends before {missing}; the file may be cut off"
+        return objects
+
+    def _advance(self) -> None:
+        self.line += self._buffer.count(b"\n", self._start, self._position)
+        self._start = self._position
+
+    def _skip(self, pattern: re.Pattern[bytes]) -> bytes:
+        """Move behind the match, and return the byte there; empty at the end of the buffer."""
+        match = pattern.match(self._buffer, self._position)
+        assert match is not None  # Each pattern matches the empty text.
+        self._position = match.end()
+        return bytes(self._buffer[self._position : self._position + 1])
+
+    def _find_object(self) -> bool:
+        """Move behind the next opening brace. Return False if the buffer has none."""
+        while True:
+            found = self._skip(_SPACE)
+            self._advance()
+            if not found:
+                return False
+            if found not in _NEXT[self._state]:
+                rest = self._buffer[self._position : self._position + 20].decode(errors="ignore")
+                self.error = (
+                    f"the input has {rest[:1]!r} where {_EXPECTED[self._state]} must be"
+                    + json_advice(rest)
+                )
+                return False
+            self._state = _NEXT[self._state][found]
+            self._position += 1
+            if found == b"{":
+                self._depth = 1
+                return True
+
+    def _find_end(self) -> bool:
+        """Move behind the end of the object. Return False if the buffer ends first."""
+        while self._depth:
+            found = self._skip(_IN_STRING if self._in_string else _TO_BRACKET)
+            if not found or (found == b"\\" and self._position + 1 == len(self._buffer)):
+                return False
+            if found == b'"':
+                self._in_string = not self._in_string
+            elif self._in_string:
+                self.error = (
+                    r"a string in it is not closed on its line; JSON writes a line break as \n"
+                )
+                return False
+            else:
+                self._depth += 1 if found in b"[{" else -1
+            self._position += 1
+        return True

@@ -1,0 +1,89 @@
+"""Takes apart a JSON object that describes a record, as `consume -o json` and `kcat -J` print it."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any, Final
+
+from streamlog.cli.records.parser import LineUnreadable, ParsedRecord
+
+PLACE: Final = frozenset({"topic", "partition", "offset"})
+_OURS: Final = PLACE | {"timestamp_ms", "key", "key_encoding", "value", "value_encoding", "headers"}
+_KCATS: Final = PLACE | {"ts", "tstype", "broker", "key", "payload", "headers"}
+_HEADER: Final = frozenset({"name", "value", "value_encoding"})
+
+
+def foreign_fields(content: dict[str, Any]) -> list[str]:
+    """Return the fields that have no place in a record."""
+    known = _KCATS if "payload" in content and "value" not in content else _OURS
+    foreign = [] if content.keys() <= known else [name for name in content if name not in known]
+    encodings = ("key_encoding", "value_encoding")
+    foreign += [name for name in encodings if content.get(name) not in (None, "base64")]
+    headers = content.get("headers")
+    if isinstance(headers, list):
+        for header in headers:
+            if isinstance(header, dict) and not header.keys() <= _HEADER:
+                foreign += [f"headers.{name}" for name in header if name not in _HEADER]
+    elif headers:
+        foreign.append("headers")
+    return foreign
+
+
+def record_of_json(content: dict[str, Any]) -> ParsedRecord:
+    """Return the record of an object that has a "value" or a "payload". Raises LineUnreadable.
+
+    The topic, partition and offset that it was read from are not used.
+    """
+    value, time, errors = "value", "timestamp_ms", "strict"
+    headers = _list_of(content, "headers")
+    if "payload" in content and "value" not in content:
+        # kcat writes bytes as they are, also those that are not UTF-8, and names and values of
+        # headers in turn.
+        value, time, errors = "payload", "ts", "surrogateescape"
+        if len(headers) % 2:
+            raise LineUnreadable("a header has no name")
+        pairs = zip(headers[::2], headers[1::2], strict=True)
+        headers = [{"name": name, "value": each} for name, each in pairs]
+    if not all(isinstance(each, dict) and isinstance(each.get("name"), str) for each in headers):
+        raise LineUnreadable("a header has no name")
+    return ParsedRecord(
+        _bytes_of(content, "key", errors),
+        _bytes_of(content, value, errors),
+        [(header["name"], _bytes_of(header, "value", errors)) for header in headers] or None,
+        None,
+        _time_of(content, time),
+    )
+
+
+def _list_of(content: dict[str, Any], field: str) -> list[Any]:
+    given = content.get(field) or []
+    if not isinstance(given, list):
+        raise LineUnreadable(f'its "{field}" is no list')
+    return given
+
+
+def _time_of(content: dict[str, Any], field: str) -> int | None:
+    time_ms = content.get(field)
+    if time_ms is None or (isinstance(time_ms, int) and not isinstance(time_ms, bool)):
+        return time_ms
+    raise LineUnreadable(f'its "{field}" is no whole number')
+
+
+def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
+    """Text is taken as UTF-8; anything else but null is JSON again."""
+    value = content.get(field)
+    if value is None:
+        return None
+    if not isinstance(value, str):
+        return json.dumps(value, ensure_ascii=False).encode()
+    if content.get(f"{field}_encoding") == "base64":
+        try:
+            return base64.b64decode(value, validate=True)
+        except ValueError:
+            raise LineUnreadable(f'its "{field}" is no base64') from None
+    try:
+        return value.encode(errors=errors)
+    except UnicodeEncodeError:
+        wrong = "is not UTF-8, which --encoding changes, or holds half a surrogate pair"
+        raise LineUnreadable(f'its "{field}" {wrong}') from None

@@ -1,0 +1,51 @@
+"""Finds the fields of a CSV row or a JSON object that become its record's key and time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+from streamlog.cli.records.field_times import FieldTimes
+from streamlog.cli.records.parser import LineUnreadable, ParsedRecord, listed
+
+
+@dataclass(frozen=True, slots=True)
+class RecordFields:
+    """The options `--key-field` and `--timestamp-field`. Both fields also stay in the value."""
+
+    key: str | None = None
+    times: FieldTimes | None = None
+    time_is_optional: bool = False
+    """`--timestamp` gives the time of records whose field is empty."""
+
+    @property
+    def names(self) -> list[str]:
+        """The fields that were named."""
+        names = (self.key, None if self.times is None else self.times.field)
+        return [name for name in names if name is not None]
+
+    def record(self, value: bytes, text_of: Callable[[str], str | None]) -> ParsedRecord:
+        """Return the record with this value. Raises LineUnreadable.
+
+        `text_of` returns the text of a field as it was written, or None for a null.
+        """
+        key = None if self.key is None else text_of(self.key)
+        timestamp_ms = None
+        if self.times is not None:
+            if time := text_of(self.times.field):
+                timestamp_ms = self.times.read(time)
+            elif not self.time_is_optional:
+                raise LineUnreadable(
+                    f"its {self.times.field!r} is empty; --timestamp gives such records a time"
+                )
+        return ParsedRecord(None if key is None else key.encode(), value, None, None, timestamp_ms)
+
+
+def field_named(name: str, names: Collection[str]) -> str:
+    """Return the one of `names` that is meant, ignoring case if need be. Raises LineUnreadable."""
+    if name in names:
+        return name
+    similar = [each for each in names if each.casefold() == name.casefold()]
+    if len(similar) != 1:
+        raise LineUnreadable(f"it has no field {name!r}; its fields are {listed(names) or 'none'}")
+    return similar[0]

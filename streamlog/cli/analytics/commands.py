@@ -158,8 +158,8 @@ def query(
     """Run SQL over topics.
 
     Each topic is a table with the columns topic, partition, "offset", timestamp, key and headers,
-    and the fields of its values; 'describe TOPIC' lists them. Names with a hyphen or a dot need
-    double quotes.
+    and the fields of its values. 'show tables' lists the topics, and 'describe TOPIC' lists the
+    columns of one. Names with a hyphen or a dot need double quotes.
 
     Records are streamed through DuckDB on this machine. WHERE does not shorten the reading; --from
     does.
@@ -191,6 +191,7 @@ EXPORT: Final = Command(
 QUERY: Final = Command(
     "query",
     query,
+    "streamlog query 'show tables'",
     "streamlog query 'describe orders'",
     "streamlog query 'select city, sum(cents) from orders group by city' --from -1h",
     "streamlog query 'select * from orders join payments using (id)' -o csv",

@@ -1,6 +1,7 @@
 """SQL over topics: DuckDB runs in threads, and pulls record batches from the event loop.
 
 A topic becomes a table when DuckDB says that it lacks one of that name, so nothing here parses SQL.
+A statement that reads the catalog, such as `show tables`, first gets a table for every topic.
 
 Invariant: every scan of a table is a reading of its own over the same splits. So both sides of a
 self-join see the same records, whatever is written meanwhile.
@@ -12,8 +13,9 @@ import asyncio
 import re
 import tempfile
 from collections.abc import AsyncGenerator, Callable, Iterator
+from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, NoReturn
 
 import duckdb
 import pyarrow as pa
@@ -22,11 +24,26 @@ from streamlog.cli.analytics.results import print_rows, text_rows
 from streamlog.cli.analytics.source import Source
 from streamlog.cli.analytics.threads import in_thread
 from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
+from streamlog.cli.output import echo
 from streamlog.cli.places import TopicChoice
-from streamlog.client import Client
-from streamlog.client.arrow.values import Layout
+from streamlog.client import Client, ClientError
+from streamlog.client.arrow.values import InvalidValue, Layout, Values
 
 _MISSING_TABLE: Final = re.compile(r'Table with name "?(.+?)"? does not exist')
+_CATALOG_NAMES: Final = re.compile(
+    r"\b(show|describe|desc)\s+tables\b|\bshow_tables\b|\binformation_schema\W+tables\b",
+    re.IGNORECASE,
+)
+"""These list the names of tables only."""
+_CATALOG_COLUMNS: Final = re.compile(
+    r"(^|\(|\*/|\n)\s*(show|describe|desc)(\s+all(\s+tables)?)?\s*(;|\)|--|\Z)"
+    r"|\b(show_tables_expanded|information_schema(?!\W+tables\b)|duckdb_(tables|views|columns)"
+    r"|sqlite_(master|schema)|pg_(catalog|tables|class|attribute))\b",
+    re.IGNORECASE,
+)
+"""These may list their columns too."""
+SAMPLE_RECORDS: Final = 1_000
+"""A list of all tables takes a topic's fields from this many of each partition's last records."""
 _SILENT: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
 """They prepare a query; their "Success" does not belong into its output."""
 _SETTINGS: Final = {
@@ -34,6 +51,9 @@ _SETTINGS: Final = {
     "autoload_known_extensions": False,
     "python_enable_replacements": False,  # or variables of this module would pass for tables
 }
+
+_PLAIN: Final = Layout("bytes", keep_invalid=False).schema
+"""The columns of a topic whose values are not unfolded."""
 
 Batches = AsyncGenerator[pa.RecordBatch, None]
 
@@ -70,6 +90,7 @@ class _Query:
         self._source, self._client, self._database, self._sql = source, client, database, sql
         self._loop = asyncio.get_running_loop()
         self._tables: set[str] = set()
+        self._has_all_topics = False
         self._scans: dict[Batches, asyncio.Future[pa.RecordBatch | None]] = {}
         """With the last request for a batch of each."""
         self._failure: Exception | None = None
@@ -78,6 +99,8 @@ class _Query:
     async def run(self, output: str) -> None:
         try:
             for statement in self._statements():
+                if any(each.search(statement.query) for each in (_CATALOG_NAMES, _CATALOG_COLUMNS)):
+                    await self._add_all_topics()
                 result = await self._bind(statement)
                 if result is not None and statement.type not in _SILENT:
                     await self._print(result, output)
@@ -130,6 +153,62 @@ class _Query:
 
         self._database.register(topic, _Table(Layout(values, keep_invalid).schema, scan))
         self._tables.add(topic)
+
+    async def _add_all_topics(self) -> None:
+        """Give each topic that the user may see a place in DuckDB's catalog.
+
+        A topic that the SQL does not mention cannot be scanned, so it becomes an empty table.
+        """
+        if self._has_all_topics:
+            return
+        self._has_all_topics = True
+        async with self._client.admin() as admin:
+            topics = [each.name for each in await admin.list_topics()]
+        if not topics:
+            echo("note: there is no topic that you may see, so there is no table", err=True)
+        taken = {name.lower(): name for (name,) in self._database.sql("show tables").fetchall()}
+        with_fields = _CATALOG_COLUMNS.search(self._sql) is not None
+        for topic in topics:
+            if topic.lower() in taken:
+                if taken[topic.lower()] != topic:
+                    other = taken[topic.lower()]
+                    echo(f"note: {topic} is not listed: SQL can not tell it from {other}", err=True)
+                continue
+            taken[topic.lower()] = topic
+            if re.search(rf"(?<![\w-]){re.escape(topic)}(?![\w-])", self._sql, re.IGNORECASE):
+                await self._register_or_defer_error(topic)
+            else:
+                schema = await self._sampled_schema(topic) if with_fields else _PLAIN
+                self._database.from_arrow(schema.empty_table()).create(f'"{topic}"')
+
+    async def _register_or_defer_error(self, topic: str) -> None:
+        """List a topic that cannot be read, and fail only if a statement does scan it."""
+        try:
+            await self._register(topic)
+        except (ClientError, CommandFailed, ValueError) as error:
+            failure = error
+
+            def scan() -> NoReturn:
+                self._failure = failure
+                raise failure
+
+            self._database.register(topic, _Table(_PLAIN, scan))
+            self._tables.add(topic)
+
+    async def _sampled_schema(self, topic: str) -> pa.Schema:
+        """Return a topic's columns without reading all of it."""
+        values: Values = self._source.values
+        try:
+            if values == "json":
+                splits = await self._source.splits(self._client, [TopicChoice(topic, None)])
+                last = [replace(s, start=max(s.start, s.end - SAMPLE_RECORDS)) for s in splits]
+                values = await self._source.values_of(self._client, last)
+        except InvalidValue:
+            return _PLAIN
+        except (ClientError, CommandFailed, ValueError) as error:
+            echo(f"note: the fields of {topic} are not listed: {error}", err=True)
+            return _PLAIN
+        return Layout(values, self._source.keep_invalid).schema
 
     async def _refuse_ambiguous(self, topic: str) -> None:
         """DuckDB would read one topic for both "orders" and "Orders"."""

@@ -1,6 +1,7 @@
 """What `produce` says about the records that it stored before a failure."""
 
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -27,9 +28,11 @@ async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
     async def flush():
         pass
 
+    producer: Any = SimpleNamespace(flush=flush)
+    writer: Any = SimpleNamespace(send_nowait=send_nowait)
     production = producing.Production(
-        SimpleNamespace(flush=flush),
-        SimpleNamespace(send_nowait=send_nowait),
+        producer,
+        writer,
         splitter,
         parse,
         Progress(shown=False),

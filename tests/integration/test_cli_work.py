@@ -728,7 +728,7 @@ def test_what_a_terminal_is_told(shell: Shell) -> None:
         ("bench produce -t typed --record-bytes 0", 2, "'0' is not a whole number, 1 to 1000000"),
         ("topic trim typed", 2, "Missing option '--before'"),
         ("topic trim typed --before last", 2, "--before 'last' is none of start, end"),
-        ("topic list --profile none", 0, ""),
+        ("topic list --profile none", 2, "there is no profile 'none'"),
     ],
 )
 def test_wrong_input_of_these_commands(shell: Shell, line: str, code: int, words: str) -> None:

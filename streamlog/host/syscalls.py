@@ -1,7 +1,10 @@
 """The few system calls whose form depends on the platform, each releasing the GIL once.
 
 Linux is the production platform: a durable write is one `pwritev` with RWF_DSYNC, and a read that
-must not wait is `preadv` with RWF_NOWAIT. Elsewhere (macOS) the same promises are kept with more
+must not wait is `preadv` with RWF_NOWAIT. Where Python or the file system lacks these flags, a
+durable write is a write and then `fdatasync`, and every read goes to a thread.
+
+Elsewhere (macOS) the same promises are kept with more
 calls: a durable write is a write and then F_FULLFSYNC, since plain fsync stops at the drive's
 cache there, and nothing is ever said to be at hand.
 
@@ -150,7 +153,8 @@ if sys.platform == "linux":
 
         def __init__(self) -> None:
             self._scratch = bytearray(SCRATCH_BYTES)
-            self._nowait = self._dsync = True
+            # A Python that was built against old headers, as conda-forge's is, lacks these flags.
+            self._nowait, self._dsync = hasattr(os, "RWF_NOWAIT"), hasattr(os, "RWF_DSYNC")
 
         def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
             _write_fully(descriptor, buffers, offset, None)

@@ -471,3 +471,21 @@ async def test_a_lost_lock_is_noticed(disk: RealDisk, tmp_path: Path, monkeypatc
     data.rename(tmp_path / "moved")
     data.mkdir()
     assert isinstance(await disk.lost_lock(), FileNotFoundError)
+
+
+async def test_a_python_without_the_rwf_flags_writes_durably(tmp_path, monkeypatch):
+    """The data is in the file when fdatasync is called, and the write returns only after that."""
+    for flag in ("RWF_DSYNC", "RWF_NOWAIT"):
+        monkeypatch.delattr(os, flag, raising=False)
+    synced = []
+    monkeypatch.setattr(
+        os, "fdatasync", lambda descriptor: synced.append(os.pread(descriptor, 9, 0))
+    )
+    disk = RealDisk(tmp_path)
+    file = await disk.open("a", create=True, journal=True)
+    await file.write_durable(0, [b"abc", b"def"])
+    assert synced == [b"abcdef"]
+    assert file.read_nowait(0, 6) is None
+    assert await file.read(0, 6) == b"abcdef"
+    await file.close()
+    await disk.close()

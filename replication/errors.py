@@ -133,6 +133,14 @@ class StorageFailed(ReplicationError):
         self.operation, self.cause = operation, cause
         super().__init__(f"{operation} failed: {cause}")
 
+    @staticmethod
+    def caused_by(operation: str, error: BaseException) -> StorageFailed:
+        """Return the failure for an exception, which is kept so that the log shows its traceback."""
+        is_expected = isinstance(error, OSError | ReplicationError)
+        failure = StorageFailed(operation, str(error) if is_expected else repr(error))
+        failure.__cause__ = error
+        return failure
+
 
 class DirectoryOutdated(StorageFailed):
     """The data directory is an old copy of itself: the node forgot what it promised since. It says

@@ -126,7 +126,7 @@ class MultiRaft:
         self._failure: Exception | None = None
         self.dropped_messages = 0
         """Messages for groups that are not here, since the start."""
-        tasks = TaskOwner(self._task_failed)
+        tasks = TaskOwner(self._task_failed, handles_defects=True)
         self._tasks = tasks
         self._peers = Peers(
             identity=identity,

@@ -22,6 +22,7 @@ from asyncio import Task
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic, Protocol, TypeVar
 
+from replication.background import is_defect, start_background
 from replication.errors import DiskFull, LogCorrupt, StateMachineFailed, invariant
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
@@ -95,7 +96,7 @@ class AppliedState(Generic[State, Record]):
             await self._restore()
         except Exception as error:
             raise self._fail(error) from error
-        self._task = asyncio.get_running_loop().create_task(self._run())
+        self._task = start_background(self._run(), "replay of a state machine")
 
     async def stop(self) -> None:
         """Stop following; the state stays as it is."""
@@ -138,7 +139,9 @@ class AppliedState(Generic[State, Record]):
                 else:
                     await self._wake.wait()
         except Exception as error:
-            self._on_failure(self._fail(error))
+            self._on_failure(self.failure or self._fail(error))
+            if is_defect(error):
+                raise
 
     def _fail(self, error: Exception) -> StateMachineFailed:
         self.failure = StateMachineFailed(self._group.creation.group_id, self.end, error)
@@ -205,9 +208,12 @@ class AppliedState(Generic[State, Record]):
         entries, _ = self._codec.split(group.creation, frames)
         invariant(entries, "committed entries can not be read", begin=begin, end=end)
         invariant(entries[0].base == begin, "entries do not connect", base=entries[0].base)
-        records = [
-            (offset, self._machine.decode(value)) for offset, value in self._codec.values(frames)
-        ]
+        decode = self._machine.decode
+        try:
+            records = [(offset, decode(value)) for offset, value in self._codec.values(frames)]
+        except Exception as error:
+            # A newer version may have written the record, so this is no defect of the node.
+            raise self._fail(error) from error
         state = self._machine.replay_all(self.state, records)
         self.state, self.end, self._end_term = state, entries[-1].end, entries[-1].term
         self._bytes_since_snapshot += len(frames)

@@ -29,6 +29,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from replication.background import start_background
 from replication.errors import (
     CommitTimedOut,
     LeadershipLost,
@@ -399,8 +400,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def _confirm(self, speculation: _Speculation[State], outcomes: list[_Outcome[Command]]) -> None:
         """Answer commands that appended nothing, once what they saw is certain."""
-        task = asyncio.get_running_loop().create_task(
-            self._confirmed(speculation.term, speculation.end, outcomes)
+        task = start_background(
+            self._confirmed(speculation.term, speculation.end, outcomes), "confirmation of commands"
         )
         self._confirmations[task] = None
         task.add_done_callback(lambda done: self._confirmation_ended(outcomes, done))

@@ -59,7 +59,7 @@ class Peers:
         self._random = random
         self._settings = settings
         self._handler = handler
-        self._tasks = TaskOwner(on_failure)
+        self._tasks = TaskOwner(on_failure, handles_defects=True)
         self._links: dict[NodeId, PeerLink] = {}
         self._inbound = InboundStreams(identity, settings, handler, self._tasks, self._heard_from)
         self._running = False

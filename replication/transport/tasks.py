@@ -9,16 +9,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 
+from replication.background import is_defect, report_defect
+
 
 class TaskOwner:
     """Tasks that live as long as their owner, or shorter.
 
     Invariant: a task is held until it ended; an exception other than cancellation reaches
-    `on_failure`.
+    `on_failure`. If it is a defect, it also ends the node (see `replication.background`).
     """
 
-    def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
-        self._on_failure = on_failure
+    def __init__(
+        self, on_failure: Callable[[BaseException], None], *, handles_defects: bool = False
+    ) -> None:
+        """Set `handles_defects` if `on_failure` ends the node itself, or if the tasks serve a single
+        client, whose failure must not end the node."""
+        self._on_failure, self._handles_defects = on_failure, handles_defects
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._stopped = False
 
@@ -41,6 +47,8 @@ class TaskOwner:
             error = task.exception()
             if error is not None:
                 self._on_failure(error)
+                if is_defect(error) and not self._handles_defects:
+                    report_defect(error, task.get_name())
 
     async def stop(self) -> None:
         """Cancel all, oldest first, and wait until each has ended."""

@@ -31,6 +31,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
+from replication.background import is_defect
 from replication.group import GroupHost, ReplicatedGroup
 from replication.types import GroupCreation, GroupId, Offset, Replica, ReplicaId
 from streamlog.cluster.committed_members import Members
@@ -325,6 +326,8 @@ class LocalReplicas:
             try:
                 await action()
             except Exception as error:
+                if is_defect(error) and not isinstance(error, OSError):
+                    raise
                 return error
             return None
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from replication.background import report_defect
 from streamlog.broker import error_mapping
-from streamlog.client.errors import ClientError
+from streamlog.client.errors import ClientDefect, ClientError
 from streamlog.model.errors import INTERNAL, Reason, StreamlogError
 from streamlog.v1 import error_pb2
 
 
 def to_proto(error: ClientError) -> error_pb2.Error:
-    """For one record's result."""
+    """For one record's result. A producer whose task has died never recovers, so the node ends."""
+    if isinstance(error, ClientDefect):
+        report_defect(error, "producer of the gateway")
     return error_pb2.Error(
         code=error.code or INTERNAL,
         reason=error.reason or Reason.METADATA_UNAVAILABLE.name,

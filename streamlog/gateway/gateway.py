@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
+from replication.background import report_defect
 from replication.ports import Call, Ports, ServerStream, Service, StreamHandler, UnaryHandler
 from streamlog.broker.budget import ByteBudget
 from streamlog.broker.error_mapping import parse, to_call_failed, to_streamlog_error
@@ -146,6 +147,7 @@ class Gateway:
 
     def _defect(self, error: BaseException) -> None:
         _LOG.error("gateway_failed", exc_info=error)
+        report_defect(error, "gateway")
 
     def _check_open(self) -> None:
         if not self._open:

@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
+from replication.background import start_background
 from streamlog.access.ports import AccessPorts
 from streamlog.host.audit_file import AuditFile
 from streamlog.host.secret_file import read_password_file, unusable
@@ -43,7 +44,7 @@ async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
             from streamlog.host.oidc import OidcProvider  # Other nodes start without PyJWT.
 
             provider = OidcProvider(config)
-            fetching = asyncio.ensure_future(provider.run())
+            fetching = start_background(provider.run(), "keys of the OpenID provider")
             stack.push_async_callback(asyncio.wait, [fetching])
             stack.callback(fetching.cancel)
             ports = replace(ports, verify_jwt=provider.verify)

@@ -22,6 +22,7 @@ from urllib.parse import quote, unquote
 import grpc
 import grpc.aio
 
+from replication.background import start_background
 from replication.ports import (
     ANONYMOUS,
     Call,
@@ -158,7 +159,7 @@ async def listen(
     async def watch_connections() -> None:
         await asyncio.gather(limits.enforce(AcceptedSockets(hosts, bound)), strays.watch())
 
-    limiting = asyncio.ensure_future(watch_connections())
+    limiting = start_background(watch_connections(), "watch of connections")
     return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
 
 

@@ -58,7 +58,9 @@ class KafkaListener(Acceptor):
         self._per_address_max = config.open_connections_per_address or connections_max
         self._hosts: Counter[str] = Counter()
         self._users = Shares(limit_within(connections_max))
-        self._serving = TaskOwner(lambda error: _LOG.error("defect", exc_info=error))
+        self._serving = TaskOwner(
+            lambda error: _LOG.error("defect", exc_info=error), handles_defects=True
+        )
         self.address = ""
 
     async def listen(self, address: str) -> None:

@@ -131,6 +131,8 @@ class Acceptor(ABC):
             self.refused(host, "it hung up in the handshake: does it trust this node's CA?")
         except OSError as error:
             self.refused(host, reason_of(error))
+        except Exception:
+            _LOG.exception("defect", extra={"peer": host})
 
     async def _first_byte(self, accepted: socket.socket) -> bytes:
         """It stays to be read."""

@@ -93,7 +93,7 @@ class Connection:
         self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
         self._throttle: Throttle | None = None
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
-        self._tasks = TaskOwner(self.close)
+        self._tasks = TaskOwner(self.close, handles_defects=True)
         self._last: asyncio.Task[None] | None = None
         """Of the newest Produce request; it ends after all before it."""
         self._opened_ms = self._active_ms = shared.clock.monotonic_ms()

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from replication.background import is_defect
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import GroupHost, ReplicatedGroup
@@ -107,6 +108,8 @@ class Leading:
                 self.running[queue_id] = self._make(stored)
                 await self.running[queue_id].run()
             except Exception as error:
+                if is_defect(error):
+                    raise
                 self.failures[queue_id] = to_streamlog_error(error).message
             finally:
                 self.running.pop(queue_id, None)

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Coroutine, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
@@ -265,7 +265,7 @@ class Node:
             problems=self.problems,
             space=self._space,
             on_joined=joined,
-            on_failure=self._fail,
+            on_failure=self.fail,
         )
         undo = self._undo
         services = member.services()
@@ -331,9 +331,7 @@ class Node:
             self.counters.broker,
         )
         kafka = KafkaService(parts, member.access, gate.counting)
-        watching = TaskOwner(self._task_failed)
-        watching.start(kafka.watch(), "Kafka connections")
-        self._undo.push_async_callback(watching.stop)
+        self._start_task(kafka.watch(), "Kafka connections")
         for each in listeners:
             listener = await ports.network.listen(each.bind, [kafka.service()], each.name)
             self._listeners[each.name] = listener
@@ -358,19 +356,23 @@ class Node:
 
     def _keep(self, identity: NodeIdentity) -> None:
         """See now and then that the directory still tells it, until the node leaves."""
-        keeper = IdentityKeeper(self._ports.disk, identity, self._fail)
+        keeper = IdentityKeeper(self._ports.disk, identity, self.fail)
         rounds = run_rounds(
             keeper.round,
             lambda: self.settings.now.scrub_interval_ms,
             first_within_ms=FIRST_WITHIN_MS,
         )
-        keeping = TaskOwner(self._task_failed)
-        keeping.start(rounds, "keep the identity")
-        self._undo.push_async_callback(keeping.stop)
+        self._start_task(rounds, "keep the identity")
+
+    def _start_task(self, work: Coroutine[object, object, None], name: str) -> None:
+        """Run the work until the node leaves its cluster. If the work raises, the node fails."""
+        tasks = TaskOwner(self._task_failed, handles_defects=True)
+        tasks.start(work, name)
+        self._undo.push_async_callback(tasks.stop)
 
     def _task_failed(self, error: BaseException) -> None:
         if isinstance(error, Exception):
-            self._fail(error)
+            self.fail(error)
 
     async def _leave(self) -> None:
         """Undo `_take_part`, as far as it came, in reverse."""
@@ -378,8 +380,8 @@ class Node:
         await undo.aclose()
         self._member, self._listeners = None, {}
 
-    def _fail(self, error: Exception) -> None:
-        """The first reason counts; what follows from it does not."""
+    def fail(self, error: Exception) -> None:
+        """Mark the node as unable to go on. Only the first reason is kept and logged."""
         if self._failure is None:
             self._failure = error
             self._health.set_serving(False)

@@ -17,7 +17,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 
-from replication.errors import LogCorrupt, StorageFailed
+from replication.background import start_background
+from replication.errors import StorageFailed
 from replication.ports import Disk
 from replication.types import GroupId, HeardJournal, NodeId, halves
 from streamlog.storage import checkpoint
@@ -78,7 +79,7 @@ class Checkpointer:
 
     def begin(self) -> None:
         """Take checkpoints from now on."""
-        self._task = asyncio.get_running_loop().create_task(self._run(), name="checkpoints")
+        self._task = start_background(self._run(), "checkpoints")
 
     async def stop(self) -> None:
         """Take none any more, and wait for the one under way."""
@@ -123,8 +124,10 @@ class Checkpointer:
         async with self.taking:
             try:
                 await self._take(clean_stop=clean_stop)
-            except (OSError, LogCorrupt) as error:
-                failure = StorageFailed("checkpoint", str(error))
+            except StorageFailed:
+                raise
+            except Exception as error:  # After a defect, too, the next checkpoint would be wrong.
+                failure = StorageFailed.caused_by("checkpoint", error)
                 self._on_failed(failure)
                 raise failure from error
 

@@ -24,6 +24,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
+from replication.background import start_background
 from replication.errors import DiskFull
 from replication.ports import Disk, File
 
@@ -75,7 +76,7 @@ class DiskSpace:
     async def start(self, on_failed: Callable[[OSError], None]) -> None:
         """Fill the reserve, and look after it from now on. Raises OSError."""
         await self._look()
-        self._watch = asyncio.create_task(self._look_on(on_failed), name="free space of the disk")
+        self._watch = start_background(self._look_on(on_failed), "free space of the disk")
 
     async def stop(self) -> None:
         """Leave the reserve as it is."""

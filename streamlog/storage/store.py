@@ -475,4 +475,4 @@ class NodeStore:
         error = task.exception()
         if error is not None:
             # A defect: what the task left undone can not be told from a disk that failed.
-            self.fail(StorageFailed(task.get_name(), repr(error)))
+            self.fail(StorageFailed.caused_by(task.get_name(), error))

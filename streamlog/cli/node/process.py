@@ -12,11 +12,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from replication.background import start_background
 from replication.errors import DirectoryOutdated, ReplicationError
 from replication.ports import CallFailed, Clock, Ports
 from streamlog.cli.failure import CommandFailed
 from streamlog.host.access import access_ports
 from streamlog.host.clock import RealClock
+from streamlog.host.defects import BackgroundDefect, defects_reported_to
 from streamlog.host.disk import RealDisk
 from streamlog.host.grpc_options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
 from streamlog.host.network import NodeNetwork
@@ -60,11 +62,15 @@ async def serve(
     stop: asyncio.Event,
     reread: Callable[[], NodeConfig] | None = None,
     connections_max: int = CONNECTIONS_MAX,
+    on_failure: Callable[[], None] = lambda: None,
 ) -> None:
-    """Run a node until `stop`; SIGHUP makes it take over what `reread` says. Raises NodeEnded."""
+    """Run a node until `stop`; SIGHUP makes it take over what `reread` says. Raises NodeEnded.
+
+    `on_failure` is called when the node has failed for good, before it is stopped.
+    """
     while True:
         try:
-            await _serve(config, data_directory, stop, reread, connections_max)
+            await _serve(config, data_directory, stop, reread, connections_max, on_failure)
         except DirectoryOutdated:
             continue  # The next start knows it, and has the replicas replaced.
         return
@@ -76,6 +82,7 @@ async def _serve(
     stop: asyncio.Event,
     reread: Callable[[], NodeConfig] | None,
     connections_max: int,
+    on_failure: Callable[[], None],
 ) -> None:
     disk = RealDisk(data_directory)
     try:
@@ -94,17 +101,27 @@ async def _serve(
             network.trust.is_removed = partial(_is_removed, node)
             if reread is not None:
                 on_reload_signal(partial(_reload, node, certificates, reread))
-            async with _operations(node, config, ports.clock, certificates):
-                watch = ConnectionWatch(connections_max, node.counters, node.problems)
-                await _run(
-                    node,
-                    stop,
-                    _end_of(node, disk),
-                    _watch_connections(node, watch, disk, network),
-                    certificates.keep_current(network.trust.review),
-                )
+
+            def on_defect(defect: BackgroundDefect) -> None:
+                node.fail(defect)
+                on_failure()  # The node may be stopping already, and then nobody waits for its end.
+
+            with defects_reported_to(on_defect):
+                async with _operations(node, config, ports.clock, certificates):
+                    watch = ConnectionWatch(connections_max, node.counters, node.problems)
+                    await _run(
+                        node,
+                        stop,
+                        _end_of(node, disk),
+                        on_failure,
+                        readiness=_tell_when_ready(node),
+                        connections=_watch_connections(node, watch, disk, network),
+                        certificates=certificates.keep_current(network.trust.review),
+                    )
     except DirectoryOutdated:
         raise
+    except BackgroundDefect as error:
+        raise NodeEnded(f"{error}; the node's log has the traceback") from error
     except (OSError, StreamlogError, ReplicationError, IdentityRefused, CallFailed) as error:
         raise NodeEnded(reason_of(error, config, data_directory)) from error
     except Exception as error:
@@ -205,7 +222,8 @@ async def _run(
     node: Node,
     stop: asyncio.Event,
     end: Coroutine[Any, Any, Exception],
-    *watching: Coroutine[Any, Any, None],
+    on_failure: Callable[[], None],
+    **watching: Coroutine[Any, Any, None],
 ) -> None:
     """Start, wait for a reason to stop, stop. Raises what made the node fail.
 
@@ -214,8 +232,7 @@ async def _run(
     starting = asyncio.ensure_future(node.start())
     stopping = asyncio.ensure_future(stop.wait())
     failing = asyncio.ensure_future(end)
-    telling = asyncio.ensure_future(_tell_when_ready(node))
-    watchers = [asyncio.ensure_future(each) for each in watching]
+    watchers = [start_background(work, f"watch of {name}") for name, work in watching.items()]
     try:
         await asyncio.wait([starting, stopping, failing], return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
@@ -226,7 +243,10 @@ async def _run(
     finally:
         if not isinstance(node.failure, DirectoryOutdated):
             tell_supervisor("STOPPING=1")
-        waiters = (starting, stopping, failing, telling, *watchers)
+            start_error = starting.done() and not starting.cancelled() and starting.exception()
+            if not (stop.is_set() or isinstance(start_error, DirectoryOutdated)):
+                on_failure()
+        waiters = (starting, stopping, failing, *watchers)
         for waiter in waiters:
             waiter.cancel()
         await asyncio.wait(waiters)

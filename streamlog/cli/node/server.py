@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.cli.node.kept_cluster import refuse_several
 from streamlog.cli.node.resolved_settings import resolve, unknown_variables
 from streamlog.cli.node.settings import ENVIRONMENT_PREFIX, given, with_options
@@ -20,6 +21,8 @@ from streamlog.model.settings.node import NodeConfig
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 DATA_DIRECTORY = Path("streamlog-data")
+STOP_AFTER_FAILURE_S = 30.0
+"""How long a failed node may take to stop. Its stop may wait for the very task that failed."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -113,17 +116,30 @@ def run_server(
     for note in unknown_variables(os.environ):
         _LOG.warning("variable_unknown", extra={"note": note})
 
+    def exit_at_once() -> None:
+        _LOG.error("node_stop_timed_out", extra={"seconds": STOP_AFTER_FAILURE_S})
+        logs.close()
+        os._exit(EXIT_FAILED)
+
+    deadline = threading.Timer(STOP_AFTER_FAILURE_S, exit_at_once)
+    deadline.daemon = True
+
+    def on_failure() -> None:
+        if deadline.ident is None:
+            deadline.start()
+
     async def main() -> None:
         stop = process.stop_signal()
         if stop_with_input:
             process.stop_with_input(stop)
-        await serve(config, data_directory, stop, read, connections_max)
+        await serve(config, data_directory, stop, read, connections_max, on_failure)
 
     try:
         process.run(main)
     except NodeEnded as error:
         raise CommandFailed(str(error)) from error
     finally:
+        deadline.cancel()
         logs.close()
 
 

@@ -10,6 +10,7 @@ from functools import cache, partial
 from math import inf
 from typing import Final
 
+from replication.background import is_defect
 from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
@@ -67,6 +68,8 @@ class Sender:
             try:
                 await self._step(schedule)
             except Exception as error:
+                if is_defect(error):
+                    raise
                 self.problem = to_streamlog_error(error).message
                 await asyncio.sleep(RETRY_S)
 

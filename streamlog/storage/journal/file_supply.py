@@ -19,6 +19,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from replication.background import start_background
 from replication.ports import Disk
 from streamlog.storage.disk_space import NO_SPACE, PAUSE_S
 from streamlog.storage.journal import journal_file
@@ -42,7 +43,7 @@ class FileSupply:
         *,
         file_bytes: int,
         files_max: int,
-        on_failed: Callable[[OSError], None],
+        on_failed: Callable[[Exception], None],
         may_grow: Callable[[], bool],
     ) -> None:
         """`on_failed` hears when a file can not be made for another reason than space; `may_grow`: one
@@ -61,7 +62,7 @@ class FileSupply:
         self._changed = asyncio.Event()
         self._running = False
         self._awaited = False
-        self._failure: OSError | None = None
+        self._failure: Exception | None = None
         self.stalls = 0
         """How often a flush waited for a file."""
 
@@ -169,8 +170,7 @@ class FileSupply:
         if self._preparing is not None and not self._preparing.done():
             return
         if self._surplus > 0 or self._lacks_spare:
-            loop = asyncio.get_running_loop()
-            self._preparing = loop.create_task(self._work(), name="journal next file")
+            self._preparing = start_background(self._work(), "journal next file")
 
     async def _work(self) -> None:
         try:
@@ -178,8 +178,8 @@ class FileSupply:
                 await self._disk.remove(journal_file.path_of(self._free.pop(0)))
             if self._lacks_spare:
                 self._spare = await self._make()
-        except OSError as error:
-            if error.errno in NO_SPACE:
+        except Exception as error:
+            if isinstance(error, OSError) and error.errno in NO_SPACE:
                 return  # A flush that needs the file waits until `release_below` frees one.
             self._failure = error
             self._on_failed(error)

@@ -25,6 +25,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from replication.background import start_background
 from replication.errors import StorageFailed, invariant
 from replication.ports import Disk
 from replication.wakeup import Wakeup
@@ -171,7 +172,7 @@ class Journal:
 
     def begin(self) -> None:
         """Start to flush, and to prepare the next file."""
-        self._flusher = asyncio.get_running_loop().create_task(self._run(), name="journal flusher")
+        self._flusher = start_background(self._run(), "journal flusher")
         self._supply.begin()
 
     async def stop(self) -> None:
@@ -251,7 +252,7 @@ class Journal:
                 await self._flush()
             if self._marked_lsn < self._durable_lsn:
                 await self._flush()
-        except OSError as error:
+        except Exception as error:  # After a defect, too, nobody knows what reached the disk.
             self._fail(error)
 
     async def _flush(self) -> None:
@@ -335,10 +336,10 @@ class Journal:
         self._mark_due = True
         self._wake.notify()
 
-    def _fail(self, error: OSError) -> None:
+    def _fail(self, error: Exception) -> None:
         if self._failure is not None:
             return
-        self._failure = StorageFailed("journal write", str(error))
+        self._failure = StorageFailed.caused_by("journal write", error)
         self._on_failed(self._failure)
 
     # Files.

@@ -1,0 +1,75 @@
+"""Catches the exceptions that escape from a node's background tasks, callbacks and threads.
+
+The event loop and `threading` would only print them, and the node would continue without the work
+that failed. `replication.background` sends the exceptions of tasks here.
+
+A failure that concerns a single connection is logged and not passed on, because a client must not
+be able to end the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import threading
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from replication.background import DEFECT_IN
+
+_CALLS_CALLBACKS: Final = ("asyncio/events.py", "uvloop/cbhandles.pyx")
+_SERVES_CONNECTIONS: Final = re.compile(
+    r"(^|/)(grpc/|uvloop/(handles/|sslproto)|asyncio/(sslproto|selector_events))"
+)
+"""Matches the source files in which the libraries handle the events of a connection."""
+
+
+class BackgroundDefect(Exception):
+    """Background work raised an unexpected exception, which is the cause of this one."""
+
+    def __init__(self, work: str, error: BaseException) -> None:
+        super().__init__(f"a defect in {work}: {error!r}")
+        self.__cause__ = error
+
+
+@contextmanager
+def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterator[None]:
+    """Call the function on the running loop for each defect that occurs within the block."""
+    loop = asyncio.get_running_loop()
+    handler_before, hook_before = loop.get_exception_handler(), threading.excepthook
+
+    def on_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        if work := _failed_work(context):
+            on_defect(BackgroundDefect(work, context["exception"]))
+        else:
+            loop.default_exception_handler(context)
+
+    def on_thread_error(failure: threading.ExceptHookArgs) -> None:
+        work = f"the thread {failure.thread.name}" if failure.thread else "a thread"
+        defect = BackgroundDefect(work, failure.exc_value or failure.exc_type())
+        loop.call_soon_threadsafe(on_defect, defect)
+
+    loop.set_exception_handler(on_loop_error)
+    threading.excepthook = on_thread_error
+    try:
+        yield
+    finally:
+        loop.set_exception_handler(handler_before)
+        threading.excepthook = hook_before
+
+
+def _failed_work(context: dict[str, Any]) -> str:
+    """Name the background work that the loop reports about, or return "" if it is something else."""
+    if DEFECT_IN in context:
+        return f"the task {context[DEFECT_IN]!r}"
+    # The other reports are about connections, and about results that nobody waited for any more.
+    if not context["message"].startswith("Exception in callback") or "exception" not in context:
+        return ""
+    for frame, _ in traceback.walk_tb(context["exception"].__traceback__):
+        code = frame.f_code
+        if not code.co_filename.endswith(_CALLS_CALLBACKS):
+            is_connection = _SERVES_CONNECTIONS.search(code.co_filename)
+            return "" if is_connection else f"the callback {code.co_qualname}"
+    return "a callback"

@@ -1,0 +1,82 @@
+"""No code of a node starts a task whose unexpected exception could go unnoticed.
+
+Background tasks are started with `replication.background.start_background` or a `TaskOwner`, which
+end the node on a defect. Timers and threads need no rule, because `streamlog.host.defects` catches
+all of their exceptions, as long as no other code replaces its hooks.
+"""
+
+import ast
+
+from tests.architecture.test_purity import NODE_PACKAGES, ROOT, modules, name_of
+
+SOURCES = [
+    *modules((*NODE_PACKAGES, "streamlog/coordinators", "streamlog/host")),
+    *(ROOT / f"streamlog/cli/node/{name}.py" for name in ("logs", "process", "server")),
+]
+STARTS_A_TASK = {"create_task", "ensure_future", "run_coroutine_threadsafe", "Task", "Tasks"}
+REPLACES_A_HOOK = {"set_exception_handler", "excepthook"}
+
+ENDS_THE_NODE = "It passes the task's exception to code that ends the node."
+ONE_CALL = "The task serves one call or connection, which gets its exception."
+EXEMPT = {
+    "replication/background.py:start_background": ENDS_THE_NODE,
+    "replication/multiraft/host.py:__init__": ENDS_THE_NODE,
+    "replication/transport/peers.py:__init__": ENDS_THE_NODE,
+    "replication/transport/tasks.py:start": ENDS_THE_NODE,
+    "streamlog/cli/node/process.py:_end_of": ENDS_THE_NODE,
+    "streamlog/cli/node/process.py:_run": ENDS_THE_NODE,
+    "streamlog/cluster/cluster.py:_spawn": ENDS_THE_NODE,
+    "streamlog/gateway/gateway.py:__init__": ENDS_THE_NODE,
+    "streamlog/host/defects.py:defects_reported_to": ENDS_THE_NODE,
+    "streamlog/server/node.py:_start_task": ENDS_THE_NODE,
+    "streamlog/storage/store.py:spawn": ENDS_THE_NODE,
+    "streamlog/access/stream_throttle.py:_take_reporting": ONE_CALL,
+    "streamlog/broker/duplex.py:run_duplex": ONE_CALL,
+    "streamlog/broker/fetch.py:_read_beside": ONE_CALL,
+    "streamlog/broker/results.py:add": ONE_CALL,
+    "streamlog/gateway/connector.py:__init__": ONE_CALL,
+    "streamlog/host/kafka_server.py:__init__": ONE_CALL,
+    "streamlog/host/kafka_server.py:serve": ONE_CALL,
+    "streamlog/host/operations_server.py:answer": ONE_CALL,
+    "streamlog/host/peer_acceptor.py:_accept": ONE_CALL,
+    "streamlog/host/peer_client.py:__init__": ONE_CALL,
+    "streamlog/host/peer_server.py:_take_preface": ONE_CALL,
+    "streamlog/kafka/connection.py:__init__": ONE_CALL,
+}
+
+
+def is_unwatched(node):
+    if isinstance(node, ast.Call):
+        called = ast.unparse(node.func).rpartition(".")[2]
+        return called in STARTS_A_TASK or any(k.arg == "handles_defects" for k in node.keywords)
+    return isinstance(node, ast.Attribute) and node.attr in REPLACES_A_HOOK
+
+
+def unwatched_in(node, function="<module>"):
+    """Yield the names of the functions that start a task by themselves or replace a hook."""
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+        function = node.name
+    if is_unwatched(node):
+        yield function
+    for child in ast.iter_child_nodes(node):
+        yield from unwatched_in(child, function)
+
+
+def test_every_task_is_watched_or_listed_with_its_reason():
+    found = {
+        f"{name_of(path)}:{function}"
+        for path in SOURCES
+        for function in unwatched_in(ast.parse(path.read_text()))
+    }
+    assert sorted(found - set(EXEMPT)) == [], "use start_background or a TaskOwner"
+
+
+def test_the_search_finds_each_way_to_start_a_task():
+    code = """
+def a(): asyncio.get_running_loop().create_task(work())
+def b(): ensure_future(work())
+def c(): TaskOwner(print, handles_defects=True)
+def d(): threading.excepthook = print
+def e(): start_background(work(), "name"); TaskOwner(print)
+"""
+    assert list(unwatched_in(ast.parse(code))) == ["a", "b", "c", "d"]

@@ -26,6 +26,8 @@ from streamlog.model.errors import Reason, StreamlogError
 SESSION: Final = "sls_"
 REMEMBERED_MAX: Final = 10_000
 """JWTs that were verified, and connections whose login is in the audit log."""
+REMEMBERED_CHARACTERS_MAX: Final = 16 << 20
+"""The total length of the JWTs whose claims are remembered. One may list hundreds of roles."""
 _TOLD: Final = {
     Reason.AUTHENTICATION_REQUIRED: "the cluster serves only those who log in",
     Reason.AUTHENTICATION_FAILED: "the credentials are wrong, have expired or were revoked",
@@ -61,7 +63,9 @@ class Authenticator:
     ) -> None:
         self._view, self._clock, self._random = view, clock, random
         self._verify_jwt, self._audit = ports.verify_jwt, audit
-        self._jwts: dict[bytes, Claims] = {}
+        self._jwts: dict[bytes, tuple[Claims, int]] = {}
+        """The claims and the length of each verified token, by its hash and oldest first."""
+        self._jwt_characters = 0
         self._audited: dict[tuple[str, str, str, str], None] = {}
         self.ready = False
         """The view has all that was revoked while the node was down."""
@@ -173,7 +177,7 @@ class Authenticator:
     async def _of_jwt(self, call: Call, token: str) -> Identity:
         if self._verify_jwt is None:
             raise self.refusal(call, "the token is no API key, and oidc.issuer is not set")
-        claims = self._jwts.get(hashed := token_hash(token))
+        claims, _ = self._jwts.get(hashed := token_hash(token), (None, 0))
         if claims is None or not claims.is_trusted():
             try:
                 claims = await self._verify_jwt(token, self._clock.wall_ms())
@@ -184,8 +188,15 @@ class Authenticator:
             except KeysUnavailable as error:
                 told = Reason.AUTHENTICATION_UNAVAILABLE
                 raise self.refusal(call, str(error), told=told) from None
-            _remember(self._jwts, hashed, claims)
+            self._remember_jwt(hashed, claims, len(token))
         return Identity(OIDC + claims.user, "OIDC", claims)
+
+    def _remember_jwt(self, hashed: bytes, claims: Claims, characters: int) -> None:
+        if hashed not in self._jwts:
+            self._jwt_characters += characters
+        self._jwts[hashed] = claims, characters
+        while len(self._jwts) > REMEMBERED_MAX or self._jwt_characters > REMEMBERED_CHARACTERS_MAX:
+            self._jwt_characters -= self._jwts.pop(next(iter(self._jwts)))[1]
 
 
 def has_credentials(call: Call) -> bool:

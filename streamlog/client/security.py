@@ -10,6 +10,7 @@ from typing import Any, Final, Self
 
 from streamlog.client.arguments import check_text, is_text
 from streamlog.model.access.scram import MECHANISMS, SHA_256
+from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 
 File = str | os.PathLike[str]
 TokenFunction = Callable[[], str | Awaitable[str]]
@@ -17,7 +18,6 @@ TokenFunction = Callable[[], str | Awaitable[str]]
 FILES: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
 PUBLIC: Final = ("tls", "user", "mechanism", *FILES)
 """What may stand in a variable or an option: no secret itself."""
-TOKEN_CHARACTERS_MAX: Final = 16_000
 _TOKEN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")
 _TRUTH: Final = {
     **dict.fromkeys(("true", "1", "yes", "on"), True),

@@ -23,7 +23,8 @@ CONNECTIONS_MAX = 1_000_000
 """Unless the caller says otherwise, who knows how many descriptors there are."""
 HANDSHAKE_TIMEOUT_MS = 120_000
 """gRPC's own, unless the caller says otherwise; for TLS and the preface of HTTP/2."""
-METADATA_BYTES_MAX = 16 << 10
+METADATA_BYTES_MAX = 64 << 10
+"""It has room for the longest token. A call with more metadata may be refused."""
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 PING_INTERVAL_MIN_MS = 5_000
@@ -43,7 +44,7 @@ def server_options(
         ("grpc.max_receive_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
         ("grpc.max_send_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
         ("grpc.max_metadata_size", METADATA_BYTES_MAX),
-        ("grpc.absolute_max_metadata_size", 2 * METADATA_BYTES_MAX),
+        ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX + (8 << 10)),
         ("grpc.compression_enabled_algorithms_bitset", IDENTITY_ONLY),
         ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),
         ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),

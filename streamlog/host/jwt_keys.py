@@ -16,6 +16,8 @@ from typing import Any, Final
 import jwt
 
 from streamlog.access.ports import Claims, TokenExpired, TokenRefused
+from streamlog.model.access.checks import is_role_name
+from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.model.settings.node import NodeConfig
 
 ALGORITHMS: Final = {
@@ -29,13 +31,13 @@ ALGORITHMS: Final = {
 RSA_BITS: Final = range(2_048, 8_193)
 KEYS_MAX: Final = 100
 LEEWAY_MS: Final = 30_000
-TOKEN_CHARACTERS_MAX: Final = 12_000
-"""With the other headers of a call it fits into the 16 KiB that a listener takes."""
 USER_CHARACTERS_MAX: Final = 250
 SECONDS_MAX: Final = 253_402_300_800
 """The year 10000."""
 
 _ALLOWED: Final = tuple(name for names in ALGORITHMS.values() for name in names)
+_SCOPE_CLAIMS: Final = ("scope", "scp")
+"""These claims are one string of names that are separated by spaces (RFC 8693 §4.2)."""
 _COMPACT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
 _MALFORMED: Final = (jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError)
 """What PyJWT raises about JSON of any shape."""
@@ -110,6 +112,7 @@ class JwtVerifier:
 
     def _signed_claims(self, token: str, key: jwt.PyJWK) -> dict[str, Any]:
         issuer, audience = self._config.oidc_issuer, self._config.oidc_audience
+        needs_sub = self._config.oidc_user_claim == "sub"
         try:
             return jwt.decode(
                 token,
@@ -118,7 +121,8 @@ class JwtVerifier:
                 issuer=issuer,
                 audience=audience,
                 options={
-                    "require": ["exp", "sub", "aud", "iss"],
+                    "require": ["exp", "aud", "iss", *(["sub"] if needs_sub else [])],
+                    "verify_sub": needs_sub,
                     # PyJWT would ask this machine's clock.
                     "verify_exp": False,
                     "verify_nbf": False,
@@ -184,8 +188,10 @@ def _user(claims: Mapping[str, Any], name: str) -> str:
 def _roles(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
     if not name or (found := _claim(claims, name)) is None:
         return ()
+    if name in _SCOPE_CLAIMS and isinstance(found, str):
+        found = found.split()
     roles = found if isinstance(found, list) else [found]
     if not all(isinstance(role, str) for role in roles):
         raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
     # No ACL names the others, and a lone surrogate among them would not go into a response.
-    return tuple(filter(str.isprintable, roles))
+    return tuple(filter(is_role_name, roles))

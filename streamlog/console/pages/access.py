@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 from collections import defaultdict
 from typing import Final
 
@@ -43,7 +44,12 @@ async def acls(visit: Visit) -> Response:
 async def create_user(visit: Visit) -> Response:
     """With a password, and roles."""
     form = visit.form
-    roles = form["roles"].replace(",", " ").split()
+    # A role may have spaces, and commas if it is quoted, as the name of an LDAP group must be.
+    try:
+        (typed,) = csv.reader([form["roles"]], skipinitialspace=True)
+    except csv.Error as error:
+        raise ValueError(f"roles is not a list of names separated by commas: {error}") from None
+    roles = [role.strip() for role in typed if role.strip()]
     change = await visit.admin.create_user(form["name"].strip(), form["password"], roles=roles)
     return _done(visit, change)
 

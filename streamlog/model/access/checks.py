@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import unicodedata
 from typing import Final, assert_never
 
 from streamlog.model.access import scram
@@ -31,6 +32,24 @@ _NAME = r"[a-zA-Z0-9._@-]{1,128}"
 _NAME_FORM = "1 to 128 characters of [a-zA-Z0-9._@-]"
 _USER = rf"{_NAME}|{OIDC}\S{{1,250}}"
 _USER_FORM = f"{_NAME_FORM}, or {OIDC}NAME"
+ROLE_CHARACTERS_MAX: Final = 512
+_ROLE_FORM = (
+    f"1 to {ROLE_CHARACTERS_MAX} characters, without control characters and without a space at"
+    f" either end; {ANY} is not a role"
+)
+_INVISIBLE: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
+"""The Unicode categories of control characters, surrogates and line breaks."""
+_JOINERS: Final = "\u200c\u200d"
+"""These invisible characters are part of ordinary words in Persian and in Indic scripts."""
+
+
+def is_role_name(name: str) -> bool:
+    """Return whether a role may have this name. Identity providers use paths, URLs and plain words."""
+    if not 0 < len(name) <= ROLE_CHARACTERS_MAX or name == ANY or name != name.strip():
+        return False
+    return name.isprintable() or all(
+        each in _JOINERS or unicodedata.category(each) not in _INVISIBLE for each in name
+    )
 
 
 def check_entry(entry: AccessEntry) -> None:
@@ -52,7 +71,7 @@ def check_entry(entry: AccessEntry) -> None:
             allowed = f"at most {TEXT_CHARACTERS_MAX} printable characters"
             _match("description", entry.description, f".{{0,{TEXT_CHARACTERS_MAX}}}", allowed)
         case RoleMember():
-            _match("role", entry.role, _NAME, _NAME_FORM)
+            _require(is_role_name(entry.role), "role", entry.role, _ROLE_FORM)
             _match("user", entry.user, _USER, _USER_FORM)
         case Acl():
             _check_acl(entry)
@@ -71,8 +90,12 @@ def _check_credential(credential: scram.ScramCredential) -> None:
 
 
 def _check_acl(acl: Acl) -> None:
-    form = rf"{USER}({_USER}|\*)|{ROLE}{_NAME}"
-    _match("principal", acl.principal, form, f"{USER}NAME, {ROLE}NAME or {USER}{ANY}")
+    if acl.principal.startswith(ROLE):
+        is_role = is_role_name(acl.principal.removeprefix(ROLE))
+        _require(is_role, "principal", acl.principal, f"{ROLE} followed by {_ROLE_FORM}")
+    else:
+        form = rf"{USER}({_USER}|\*)"
+        _match("principal", acl.principal, form, f"{USER}NAME, {ROLE}NAME or {USER}{ANY}")
     operations = (*OPERATIONS[acl.resource_type], Operation.ALL)
     names = ", ".join(each.name for each in operations)
     allowed = f"one that a {acl.resource_type.name.lower()} has: {names}"

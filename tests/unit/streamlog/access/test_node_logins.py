@@ -126,3 +126,17 @@ def test_the_steps_from_open_to_closed(make_world, authentication, outcomes):
     world = make_world(authentication=authentication)
     tokens = ("", world.user("alice"), "wrong")
     assert [world.outcome("DescribeCluster", each) for each in tokens] == outcomes
+
+
+def test_the_remembered_tokens_are_bounded_by_their_size(make_world, monkeypatch):
+    monkeypatch.setattr("streamlog.access.authenticator.REMEMBERED_CHARACTERS_MAX", 250)
+    asked = []
+
+    async def verify(token, now_ms):
+        asked.append(token[0])
+        return Claims("ann", (), now_ms + 60_000, lambda: True)
+
+    world = make_world(verify_jwt=verify)
+    for letter in "abacba":
+        world.call("WhoAmI", letter * 100)
+    assert asked == ["a", "b", "c", "a"]

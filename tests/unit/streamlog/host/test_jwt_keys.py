@@ -96,7 +96,7 @@ BAD = {
     "user has a newline": (token(sub="a\nb"), "oidc.user.claim"),
     "user is long": (token(sub="a" * 251), "oidc.user.claim"),
     "roles are an object": (token(roles={"admin": False}), "oidc.roles.claim"),
-    "huge": (token(more="a" * 12_000), "at most 12000"),
+    "huge": (token(more="a" * 45_000), "at most 60000"),
     "empty": ("", "not a JWT"),
 }
 
@@ -143,3 +143,17 @@ def test_trust_in_a_token_ends_when_its_key_id_names_another_key() -> None:
     assert claims.is_trusted()
     made.trust(keys(jwk(OTHER, "k", "RS256")))
     assert not claims.is_trusted()
+
+
+@pytest.mark.parametrize("subject", [None, 7])
+def test_sub_does_not_matter_when_another_claim_names_the_user(subject):
+    signed = token(sub=subject, upn="ann@example.com")
+    assert verifier(oidc_user_claim="upn").verify(signed, NOW_MS).user == "ann@example.com"
+
+
+@pytest.mark.parametrize(
+    ("claim", "roles"), [("scope", ("read:a", "write:b")), ("role", ("read:a write:b",))]
+)
+def test_only_the_scopes_of_oauth_are_separated_by_spaces(claim, roles):
+    signed = token(**{claim: "read:a write:b"})
+    assert verifier(oidc_roles_claim=claim).verify(signed, NOW_MS).roles == roles

@@ -4,7 +4,8 @@ There are two sets, each replaced as a whole or not at all: one for the other no
 Files are replaced one after the other, so a set that does not fit is nothing unusual: the last good
 one stays. `cryptography` is imported where it is used, which spares open nodes its time and memory.
 
-Invariant: a set that is in force completed a handshake with itself when it was loaded.
+Invariant: a set that is in force completed a handshake with itself when it was loaded. The set
+for clients is also one that gRPC's TLS library can use. Between nodes only `ssl` is used.
 """
 
 from __future__ import annotations
@@ -22,7 +23,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from streamlog.host.secret_file import read_file, read_secret_file, unusable
 from streamlog.model.errors import StreamlogError
+from streamlog.model.key_types import OWN_KEYS_TEXT
 from streamlog.model.node_security import NodeSecurity
+from streamlog.model.settings.address import GRPC_MTLS
 from streamlog.model.settings.node import NodeConfig
 
 if TYPE_CHECKING:
@@ -37,6 +40,11 @@ RENEW_BEFORE_SHARE: Final = 5
 _UNKNOWN_CA: Final = range(18, 22)
 """OpenSSL has four codes for it, and words such as "self-signed certificate in certificate chain"."""
 _NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
+_LISTENER: Final = ("tls.cert.file", "tls.key.file", "tls.ca.file")
+_PEER: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
+_HTTPS: Final = ("--https-cert-file", "--https-key-file", "")
+"""The settings or options that name the certificate, the key and the CAs of a set."""
+_ABOUT_THE_KEY: Final = re.compile("key too small|signature algorithm|shared cipher|curve")
 
 _LOG = logging.getLogger(__name__)
 
@@ -163,21 +171,61 @@ def node_named(uris: Iterable[str]) -> int | None:
 
 def load_listener_tls(config: NodeConfig) -> ListenerTls:
     """Of the settings tls.*. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
-    files = _Files("tls", config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
-    server, client = files.context(ssl.PROTOCOL_TLS_SERVER), files.context(ssl.PROTOCOL_TLS_CLIENT)
-    if not files.cas:
-        client.verify_mode = ssl.CERT_NONE  # only the trial uses it
-    files.try_handshake(server, client)
+    from streamlog.host.grpc_certificates import authority_problem, chain_problem
+
+    files = _Files(_LISTENER, config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
+    if problem := chain_problem(files.chain, files.cas):
+        raise files.unusable(problem)
+    server = files.tried_server_context()
     client_cas = _certificates("tls.client.ca.file", config.tls_client_ca_file)
+    if any(each.protocol == GRPC_MTLS for each in config.client_listeners):
+        for problem in filter(None, map(authority_problem, client_cas)):
+            raise unusable("tls.client.ca.file", config.tls_client_ca_file, problem)
     mutual = files.context(ssl.PROTOCOL_TLS_SERVER, client_cas)
     mutual.verify_mode, mutual.num_tickets = ssl.CERT_REQUIRED, 0
     mutual.options |= ssl.OP_NO_TICKET
     return ListenerTls(*files.key_pair(), _pem(client_cas), server, mutual)
 
 
+def load_https(cert_file: str, key_file: str) -> tuple[KeyPair, ssl.SSLContext]:
+    """Read the certificate of the console or the SQS gateway, and return it with a server's context.
+
+    This blocks. Raises StreamlogError(INVALID_CONFIG).
+    """
+    files = _Files(_HTTPS, cert_file, key_file, "")
+    return KeyPair(*files.key_pair()), files.tried_server_context()
+
+
+def certificate_problems(config: NodeConfig) -> list[str]:
+    """Return the reasons for which a node would refuse its certificates. This blocks.
+
+    A set with a file that cannot be read as PEM at all is left out. The caller checks each file.
+    """
+    problems = []
+    for keys, load, is_used in (
+        (_PEER, _load_own_peer_tls, config.peer_tls != "off"),
+        ((*_LISTENER, "tls.client.ca.file"), load_listener_tls, config.tls_cert_file),
+    ):
+        if is_used and all(_looks_like_pem(key, config[key]) for key in keys if config[key]):
+            try:
+                load(config)
+            except StreamlogError as error:
+                problems.append(error.message)
+    return problems
+
+
+def _looks_like_pem(key: str, path: str) -> bool:
+    try:
+        if key.endswith(".key.file"):
+            return b"PRIVATE KEY-----" in read_secret_file(key, path)
+        return b"CERTIFICATE-----" in read_file(key, path)
+    except StreamlogError:
+        return False
+
+
 def load_peer_tls(config: NodeConfig) -> PeerTls:
     """Of the settings peer.*, for any node id. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
-    files = _Files("peer", config.peer_cert_file, config.peer_key_file, config.peer_ca_file)
+    files = _Files(_PEER, config.peer_cert_file, config.peer_key_file, config.peer_ca_file)
     node_id = node_named(_uris(files.chain[0]))
     if node_id is None:
         raise files.unusable(
@@ -216,15 +264,17 @@ def reason_of(error: OSError) -> str:
 class _Files:
     """The files of one set, read. Everything here raises StreamlogError(INVALID_CONFIG)."""
 
-    def __init__(self, prefix: str, cert_file: str, key_file: str, ca_file: str) -> None:
-        self._prefix, self._cert_file, self._key_file = prefix, cert_file, key_file
-        self._ca_file = ca_file
-        self.chain = _certificates(f"{prefix}.cert.file", cert_file)
-        self._key = read_secret_file(f"{prefix}.key.file", key_file)
-        self.cas = _certificates(f"{prefix}.ca.file", ca_file)
+    def __init__(
+        self, settings: tuple[str, str, str], cert_file: str, key_file: str, ca_file: str
+    ) -> None:
+        self._cert_setting, key_setting, ca_setting = settings
+        self._cert_file, self._key_file, self._ca_file = cert_file, key_file, ca_file
+        self.chain = _certificates(self._cert_setting, cert_file)
+        self._key = read_secret_file(key_setting, key_file)
+        self.cas = _certificates(ca_setting, ca_file)
         if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
             why = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
-            raise unusable(f"{prefix}.key.file", key_file, why)
+            raise unusable(key_setting, key_file, why)
         begins_ms, ends_ms = _validity_ms(self.chain[0])
         if time.time() * 1_000 > ends_ms:
             raise self.unusable(f"expired at {_moment(ends_ms)}: `streamlog certs renew` renews it")
@@ -232,7 +282,12 @@ class _Files:
             raise self.unusable(f"is not valid before {_moment(begins_ms)}: is the clock right?")
 
     def unusable(self, why: str) -> StreamlogError:
-        return unusable(f"{self._prefix}.cert.file", self._cert_file, why)
+        return unusable(self._cert_setting, self._cert_file, why)
+
+    def _refused_by_ssl(self, what: str, error: OSError) -> StreamlogError:
+        if _ABOUT_THE_KEY.search(reason := reason_of(error)):
+            reason += f"; the supported key types are {OWN_KEYS_TEXT}"
+        return self.unusable(f"{what}: {reason}")
 
     def key_pair(self) -> tuple[bytes, bytes, bytes, int, int]:
         """The fields of `KeyPair`."""
@@ -257,9 +312,16 @@ class _Files:
             if cas:
                 context.load_verify_locations(cadata=_pem(cas).decode())
         except OSError as error:
-            why = f"does not go with the key in {self._key_file}: {reason_of(error)}"
-            raise self.unusable(why) from error
+            what = f"does not go with the key in {self._key_file}"
+            raise self._refused_by_ssl(what, error) from error
         return context
+
+    def tried_server_context(self) -> ssl.SSLContext:
+        """Return the context of a server that asks for no certificate, after a trial handshake."""
+        server = self.context(ssl.PROTOCOL_TLS_SERVER)
+        # Without CAs the trial trusts the certificate itself, which still checks its usages.
+        self.try_handshake(server, self.context(ssl.PROTOCOL_TLS_CLIENT, self.cas or self.chain))
+        return server
 
     def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
         """What others would refuse is found here: the wrong CA, a missing link, the wrong usage."""
@@ -271,7 +333,7 @@ class _Files:
                     end.do_handshake()
         except ssl.SSLError as error:
             trusting = f" with the CAs of {self._ca_file}" if self._ca_file else ""
-            raise self.unusable(f"fails a handshake{trusting}: {reason_of(error)}") from error
+            raise self._refused_by_ssl(f"fails a handshake{trusting}", error) from error
 
 
 def _certificates(key: str, path: str) -> list[x509.Certificate]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import shlex
 import stat
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from streamlog.cli.certs.directory import CAS, KINDS
 from streamlog.cli.certs.files import read_certificates, read_key
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.output import Cell, Row
+from streamlog.host.grpc_certificates import authority_problem, chain_problem
 from streamlog.host.tls import RENEW_BEFORE_MS, RENEW_BEFORE_SHARE
 
 
@@ -90,7 +92,24 @@ def _of_neighbours(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
                 yield f"no CA of {kind.ca}.crt has signed it"
     except CommandFailed as failure:
         yield failure.message
+    if not file.stem.startswith("peer") and (problem := _for_grpc(file, chain)):
+        yield problem
     if file.match("node-*/peer.crt"):
         uri = f"streamlog:node:{file.parent.name.removeprefix('node-')}"
         if uri not in [name.value for name in names_of(chain[0])]:
             yield f"lacks the URI {uri}"
+
+
+def _for_grpc(file: Path, chain: list[x509.Certificate]) -> str:
+    """Say why gRPC cannot use the certificate of a server, a client or a CA, or return ""."""
+    if _is_authority(chain[0]):
+        return authority_problem(chain[0])
+    cas = []
+    with suppress(CommandFailed):
+        cas = read_certificates(file.with_name("ca.crt"))
+    return chain_problem(chain, cas)
+
+
+def _is_authority(certificate: x509.Certificate) -> bool:
+    constraints = (each.value for each in certificate.extensions)
+    return any(isinstance(each, x509.BasicConstraints) and each.ca for each in constraints)

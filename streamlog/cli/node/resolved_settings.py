@@ -162,9 +162,13 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -
             found.append(_told(error, origins))
     if not found:
         try:
-            NodeConfig.from_text(texts)
+            config = NodeConfig.from_text(texts)
         except StreamlogError as error:
             found.append(_told(error, origins))
+        else:
+            from streamlog.host.tls import certificate_problems  # Only this command needs `ssl`.
+
+            found += certificate_problems(config)
     return found
 
 

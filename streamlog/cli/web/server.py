@@ -14,7 +14,9 @@ import uvicorn
 from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from replication.background import start_background
+from replication.transport.tasks import end
+from streamlog.cli.web.certificate import HttpsCertificate
 
 REQUEST_S: Final = 30.0
 """For a client to send a request, or to read an answer."""
@@ -81,18 +83,18 @@ async def serving(
         server_header=False,
         timeout_keep_alive=KEEP_ALIVE_S,
         timeout_graceful_shutdown=STOP_S,
-        ssl_certfile=https[0] if https else None,
-        ssl_keyfile=https[1] if https else None,
     )
-    try:
-        config.load()
-    except OSError as error:
-        why = f"--https-cert-file and --https-key-file can not be used: {error}"
-        raise CommandFailed(why, EXIT_USAGE) from None
+    config.load()
+    reloading = None
+    if https is not None:
+        certificate = HttpsCertificate(*https)
+        config.ssl = certificate.context
+        reloading = start_background(certificate.keep_current(), "reload of the certificate")
     server = _Server(config)
     running = asyncio.create_task(server.serve([listener]))
     try:
         yield
     finally:
         server.should_exit = True
+        await end(reloading)
         await running

@@ -33,6 +33,7 @@ from streamlog.client.transport import (
     TransportError,
 )
 from streamlog.model.errors import FAILED_PRECONDITION
+from streamlog.model.key_types import OWN_KEYS_TEXT
 from streamlog.model.settings.address import is_loopback
 
 MESSAGE_BYTES_MAX: Final = 80 * 1024 * 1024
@@ -71,6 +72,10 @@ _HUNG_UP: Final = (
     "it hung up at once, as a node does that has as many connections as it may (open.connections,"
     " ulimit -n)"
 )
+_HUNG_UP_ON_TLS: Final = (
+    f"{_HUNG_UP}, or one whose certificate has a key other than {OWN_KEYS_TEXT}; its log says which"
+)
+"""A server with a recent gRPC does not even show a certificate that it cannot use."""
 _LIKELY: Final = {
     "Socket closed": _HUNG_UP,
     "Connection reset": _HUNG_UP,
@@ -206,6 +211,7 @@ class _GrpcChannel:
         self._pem = Pem()
         """That the channel was made with."""
         self._diagnosis, self._diagnosed_s = "", -math.inf
+        self._diagnosing = asyncio.Lock()
         self._channel: grpc.aio.Channel | None = None
         self._unary: dict[str, Any] = {}
         self._streams: WeakSet[_GrpcStream] = WeakSet()
@@ -271,10 +277,15 @@ class _GrpcChannel:
         """With its cause, when that lies in TLS."""
         if not (error.message.startswith(_NOT_CONNECTED) and _PERHAPS_TLS.search(error.message)):
             return error
-        if self.loop.time() - self._diagnosed_s >= DIAGNOSIS_KEPT_S:
-            self._diagnosed_s = self.loop.time()
-            self._diagnosis = await diagnose(self._address, self._tls)
-        return TlsError(error.code, self._diagnosis) if self._diagnosis else error
+        async with self._diagnosing:  # Calls that fail together all get the result.
+            if self.loop.time() - self._diagnosed_s >= DIAGNOSIS_KEPT_S:
+                self._diagnosis = await diagnose(self._address, self._tls)
+                self._diagnosed_s = self.loop.time()
+        if self._diagnosis:
+            return TlsError(error.code, self._diagnosis)
+        if self._tls is not None and _HUNG_UP in error.message:
+            return TransportError(error.code, error.message.replace(_HUNG_UP, _HUNG_UP_ON_TLS))
+        return error
 
     async def _login_failed(self, error: TransportError) -> TransportError:
         """No unary call is made before a login succeeds, so the channel is renewed here, too."""

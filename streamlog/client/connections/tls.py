@@ -7,6 +7,8 @@ That one carries no data and decides nothing: gRPC alone verifies the nodes that
 from __future__ import annotations
 
 import asyncio
+import base64
+import re
 import ssl
 import time
 from contextlib import suppress
@@ -16,6 +18,7 @@ from typing import Final, NoReturn
 from streamlog.client.connections.credential_files import LOOK_MS, located, read_file
 from streamlog.client.connections.threads import in_thread
 from streamlog.client.security import File
+from streamlog.model import key_types
 
 DIAGNOSIS_S: Final = 0.9
 _WRONG_NAME: Final = "use a name that the certificate has, or issue one that has this name"
@@ -26,6 +29,7 @@ _REMEDIES: Final = {
     64: _WRONG_NAME,
 }
 """By OpenSSL's X509_V_ERR numbers."""
+_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +39,17 @@ class Pem:
     ca: bytes | None = None
     cert: bytes | None = None
     key: bytes | None = field(default=None, repr=False)
+
+    @property
+    def leaf(self) -> bytes | None:
+        """The client's own certificate in DER, if it has one."""
+        found = _CERTIFICATE.search(self.cert or b"")
+        return base64.b64decode(found[1]) if found else None
+
+    @property
+    def key_problem(self) -> str:
+        """Why gRPC cannot prove the client's identity with this certificate, or "" if it can."""
+        return key_types.own_key_problem(self.leaf) if self.leaf else ""
 
 
 class TlsFiles:
@@ -58,7 +73,8 @@ class TlsFiles:
 
     def _reload(self) -> None:
         with suppress(ValueError):
-            if (pem := self._read()) != self.pem:
+            pem = self._read()
+            if pem != self.pem and (self.pem.key_problem or not pem.key_problem):
                 self.context, self.pem = self._checked(pem), pem
 
     def _read(self) -> Pem:
@@ -91,6 +107,9 @@ class TlsFiles:
                 f"cert_file {self._cert} and key_file {self._key} are not a certificate and its key"
                 " in PEM; are they of two pairs?"
             ) from None
+        # gRPC loads the key types of CAs, too, and fails only if a server asks for the certificate.
+        if pem.leaf and key_types.key_type(pem.leaf) not in key_types.ISSUER_KEYS:
+            raise ValueError(f"cert_file {self._cert} {pem.key_problem}")
         return context
 
 
@@ -104,8 +123,13 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
     """What about TLS keeps a client from connecting, and what to do; empty: nothing that is known."""
     try:
         async with asyncio.timeout(DIAGNOSIS_S):
-            if await _is_greeted(address, tls.context if tls else _context()):
-                return ""
+            certificate, is_greeted = await _connect(address, tls.context if tls else _context())
+        if certificate and (problem := key_types.own_key_problem(certificate)):
+            return f"its certificate {problem}; give the server another certificate"
+        if tls and tls.pem.key_problem:
+            return f"the certificate in cert_file {tls.pem.key_problem}; give another cert_file"
+        if is_greeted:
+            return ""
     except ssl.SSLCertVerificationError as error:
         if tls is None:
             return "it speaks TLS, and the client clear text; give the cluster's CA as ca_file"
@@ -125,13 +149,18 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
     return "it hung up after the TLS handshake: it wants a certificate; give cert_file and key_file"
 
 
-async def _is_greeted(address: str, context: ssl.SSLContext) -> bool:
-    """A server of HTTP/2 speaks first to those that it accepts. Raises OSError of the handshake."""
+async def _connect(address: str, context: ssl.SSLContext) -> tuple[bytes, bool]:
+    """Return the server's certificate in DER, and whether the server accepts the client.
+
+    A server of HTTP/2 speaks first to those that it accepts. Raises OSError of the handshake.
+    """
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)
     try:
-        return bool(await reader.read(1))
-    except OSError:
-        return False
+        secured = writer.get_extra_info("ssl_object")
+        certificate = secured.getpeercert(binary_form=True) if secured else b""
+        with suppress(OSError):
+            return certificate, bool(await reader.read(1))
+        return certificate, False
     finally:
         writer.transport.abort()

@@ -1,0 +1,66 @@
+"""The certificate of an HTTPS server, which is reloaded while the server runs."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from contextlib import suppress
+from pathlib import Path
+
+import typer
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.host import tls
+from streamlog.host.process import on_reload_signal
+from streamlog.model.errors import StreamlogError
+
+
+class HttpsCertificate:
+    """Holds the last good certificate. New connections get it, and open ones are not affected."""
+
+    def __init__(self, cert_file: Path, key_file: Path) -> None:
+        """Read the files, which blocks. Raises CommandFailed if they cannot be served."""
+        self._files = str(cert_file), str(key_file)
+        try:
+            self._pair, self._current = tls.load_https(*self._files)
+        except StreamlogError as error:
+            why = f"the HTTPS certificate can not be used: {error.message}"
+            raise CommandFailed(why, EXIT_USAGE) from None
+        self.context = self._current
+        """The context to listen with. It switches each handshake to the current certificate."""
+        self.context.sni_callback = self._switch
+        self._refusal = ""
+        self._asked = asyncio.Event()
+        on_reload_signal(self._asked.set)
+
+    async def keep_current(self) -> None:
+        """Reload the files at intervals and on SIGHUP, until this is cancelled."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(tls.RELOAD_S):
+                    await self._asked.wait()
+                self._refusal = ""
+            self._asked.clear()
+            await self._reload()
+
+    async def _reload(self) -> None:
+        try:
+            pair, context = await asyncio.to_thread(tls.load_https, *self._files)
+        except StreamlogError as error:
+            if error.message != self._refusal:
+                self._refusal = error.message
+                _tell(f"{error.message}. The last good certificate stays in use.")
+            return
+        self._refusal = ""
+        if pair != self._pair:
+            self._pair, self._current = pair, context
+            _tell(f"reloaded the certificate {self._files[0]}")
+
+    def _switch(self, connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
+        """OpenSSL calls this in every handshake, also if the client names no server."""
+        connection.context = self._current
+
+
+def _tell(text: str) -> None:
+    with suppress(OSError):  # The terminal may be gone, which is one cause of a SIGHUP.
+        typer.echo(f"note: {text}", err=True)

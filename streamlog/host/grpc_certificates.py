@@ -1,0 +1,52 @@
+"""Finds what gRPC's TLS library would refuse in certificates that Python's `ssl` accepts.
+
+Each function returns the end of a sentence about the certificate's file, or "" if all is well.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from streamlog.model import key_types
+
+
+def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate]) -> str:
+    """Check a server's or a client's certificate, its intermediates, and the CAs that signed them."""
+    if problem := key_types.own_key_problem(_der(chain[0])):
+        return problem
+    with suppress(
+        x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError
+    ):
+        if not chain[0].extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature:
+            return "lacks the key usage digitalSignature, which the TLS library of gRPC requires"
+    issuer_names = {each.issuer for each in chain}
+    for issuer in (*chain[1:], *cas):
+        if issuer.subject in issuer_names and (problem := authority_problem(issuer)):
+            return problem
+    for each in chain:
+        # Nobody verifies the signature of a root.
+        if each.issuer != each.subject and not key_types.has_supported_signature(_der(each)):
+            return (
+                "is signed with an algorithm that the TLS library of gRPC cannot verify; the"
+                f" supported signatures are {key_types.SIGNATURES_TEXT}"
+            )
+    return ""
+
+
+def authority_problem(ca: x509.Certificate) -> str:
+    """Check the certificate of a CA."""
+    if (found := key_types.key_type(_der(ca))) in key_types.ISSUER_KEYS:
+        return ""
+    return (
+        f"depends on the CA {ca.subject.rfc4514_string()!r} with a key of the type {found}, which the"
+        f" TLS library of gRPC cannot use; the supported key types of a CA are"
+        f" {key_types.ISSUER_KEYS_TEXT}"
+    )
+
+
+def _der(certificate: x509.Certificate) -> bytes:
+    return certificate.public_bytes(Encoding.DER)

@@ -17,6 +17,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from replication.ports import Call, Clock
+from streamlog.model.redaction import redacted_start
 
 JOIN_MS: Final = 60_000
 DISTINCT_MAX: Final = 1_000
@@ -85,7 +86,7 @@ class Audit:
             counts[fields if fields in counts else (("principal", principal),)] += 1
             return False
         counts[fields] = 0
-        self._write(event, fields, client_id=call.client_id[:TEXT_CHARACTERS_MAX])
+        self._write(event, fields, client_id=_text(call.client_id))
         return True
 
     def _write(self, event: str, fields: _Fields, **more: object) -> None:
@@ -97,19 +98,26 @@ class Audit:
             )
 
 
+def _text(text: str) -> str:
+    return redacted_start(text, TEXT_CHARACTERS_MAX)
+
+
 def _fields(call: Call, **values: str) -> _Fields:
     values |= {"listener": call.listener, "address": address_of(call)}
-    return tuple((key, value[:TEXT_CHARACTERS_MAX]) for key, value in values.items() if value)
+    return tuple((key, _text(value)) for key, value in values.items() if value)
 
 
 def _plain(value: Any, field: Any = None) -> object:
-    """A request as JSON, bounded, and without its fields of bytes: all secrets are in those."""
+    """Return a request as JSON of bounded size, without secrets.
+
+    The cluster's own secrets are all in fields of bytes. Text may hold URLs with passwords.
+    """
     match value:
         case Message():
             shown = (pair for pair in value.ListFields() if pair[0].type != pair[0].TYPE_BYTES)
             return {field.name: _plain(part, field) for field, part in shown}
         case str():
-            return value[:TEXT_CHARACTERS_MAX]
+            return _text(value)
         case int():
             named = field and field.enum_type and field.enum_type.values_by_number.get(value)
             return named.name if named else value

@@ -22,6 +22,7 @@ from streamlog.model.access.entries import ANY, USER, resource_text
 from streamlog.model.access.policy import Policy
 from streamlog.model.access.rules import Right, Rule
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.redaction import redacted_start
 
 ALLOWED_MAX: Final = 10_000
 """Resources that a call remembers."""
@@ -113,7 +114,7 @@ class UserPermit(Permit):
     def _denial(self, right: Right, resource: str | int) -> StreamlogError:
         if (name := self._name_of(resource)) is None:
             return StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {resource}")
-        name, principal = name[:NAME_CHARACTERS_MAX], USER + self.identity.user
+        name, principal = redacted_start(name, NAME_CHARACTERS_MAX), USER + self.identity.user
         what = resource_text(right.resource_type, name, prefixed=right.is_pattern)
         denied = f"may not {right.operation.name}"
         self._audit.refusal("access_denied", self._call, principal, f"{denied} {what}")

@@ -7,6 +7,8 @@ import sys
 from pathlib import Path
 from typing import TextIO
 
+from streamlog.model.redaction import redact_urls
+
 EXIT_FAILED = 1
 """The command was understood, but could not be carried out."""
 EXIT_USAGE = 2
@@ -21,8 +23,8 @@ class CommandFailed(Exception):
     """Ends the command with a message for people; raised by commands, caught in `main`."""
 
     def __init__(self, message: str, exit_code: int = EXIT_FAILED) -> None:
-        self.message, self.exit_code = message, exit_code
-        super().__init__(message)
+        self.message, self.exit_code = redact_urls(message), exit_code
+        super().__init__(self.message)
 
 
 def have_streams() -> None:

@@ -25,6 +25,7 @@ from streamlog.cli.failure import (
     have_streams,
 )
 from streamlog.cli.output import echo
+from streamlog.model.redaction import redact_urls
 from streamlog.model.version import SOFTWARE
 
 COMMANDS: Final = {
@@ -157,7 +158,7 @@ def _wrong_usage(error: BaseException) -> int:
     message = message.replace(": Value error, ", ": ", 1)  # what some versions of typer put there
     if command.endswith(" outbox") and "extra argument" in message:  # It may be a password.
         message = "extra arguments; give the DSN as one value: --dsn 'host=db dbname=shop'"
-    echo(f"error: {message}; see '{command} --help'", err=True)
+    echo(f"error: {redact_urls(message)}; see '{command} --help'", err=True)
     return EXIT_USAGE
 
 

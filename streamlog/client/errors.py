@@ -27,6 +27,7 @@ from streamlog.model.errors import (
     UNAVAILABLE,
     Reason,
 )
+from streamlog.model.redaction import redact_urls
 from streamlog.v1.error_pb2 import Error
 
 _RETRIABLE_CODES = frozenset({UNAVAILABLE, RESOURCE_EXHAUSTED, ABORTED, DEADLINE_EXCEEDED})
@@ -50,7 +51,7 @@ class ClientError(Exception):
         indefinite: bool = False,
         retry_after_ms: int = 0,
     ) -> None:
-        self.message = message
+        self.message = message = redact_urls(message)
         self.reason = reason
         self.code = code
         self.metadata: Mapping[str, str] = dict(metadata or {})

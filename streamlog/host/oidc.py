@@ -27,6 +27,7 @@ from urllib.parse import urlsplit
 from streamlog.access.ports import Claims, KeysUnavailable
 from streamlog.host.jwt_keys import JwtVerifier, Keys, UnknownKey, json_object, parse_keys
 from streamlog.host.secret_file import read_file, unusable
+from streamlog.model.redaction import redacted_start
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import is_protected_url
 
@@ -115,7 +116,7 @@ class OidcProvider:
     def _failed(self, url: str, reason: str) -> None:
         if time.monotonic() - self._fetched_s >= KEEP_S:
             self._verifier.trust({})
-        self._failure = f"{url:.300}: {reason:.300}"
+        self._failure = f"{redacted_start(url, 300)}: {redacted_start(reason, 300)}"
         _LOG.warning(
             "oidc_keys_unavailable",
             extra={"reason": self._failure, "last_keys_kept": bool(self._verifier.keys)},
@@ -149,8 +150,9 @@ async def _get(url: str, tls: ssl.SSLContext) -> bytes:
     parts = urlsplit(url)
     port, context = (HTTPS_PORT, tls) if parts.scheme == "https" else (HTTP_PORT, None)
     target = f"{parts.path or '/'}?{parts.query}".removesuffix("?")
+    host = parts.netloc.rpartition("@")[2]
     request = (
-        f"GET {target} HTTP/1.1\r\nHost: {parts.netloc}\r\nUser-Agent: streamlog\r\n"
+        f"GET {target} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: streamlog\r\n"
         "Accept: application/json, */*\r\nAccept-Encoding: identity\r\nConnection: close\r\n\r\n"
     )
     async with asyncio.timeout(FETCH_S):

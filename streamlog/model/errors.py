@@ -15,6 +15,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 from types import MappingProxyType
+from typing import Final
+
+from streamlog.model.redaction import redacted_start
 
 INVALID_ARGUMENT = 3
 DEADLINE_EXCEEDED = 4
@@ -541,6 +544,10 @@ class Reason(Enum):
         return value
 
 
+_TEXT_CHARACTERS_MAX: Final = 65_536
+"""An error may quote a request, and looking for passwords in megabytes would block a node."""
+
+
 class StreamlogError(Exception):
     """An error with a stable reason, a message for people and values for programs."""
 
@@ -553,7 +560,11 @@ class StreamlogError(Exception):
         retry_after_ms: int = 0,
     ) -> None:
         self.reason = reason
-        self.message = message
-        self.metadata: Mapping[str, str] = MappingProxyType(dict(metadata or {}))
+        self.message = message = redacted_start(message, _TEXT_CHARACTERS_MAX)
+        values = {
+            key: redacted_start(value, _TEXT_CHARACTERS_MAX)
+            for key, value in (metadata or {}).items()
+        }
+        self.metadata: Mapping[str, str] = MappingProxyType(values)
         self.retry_after_ms = retry_after_ms
         super().__init__(f"{reason.name}: {message}")

@@ -1,8 +1,8 @@
 """Removes passwords from the URLs and connection strings in a text.
 
 Call `redact_urls` on any text that a user supplied before it is logged, audited, put into an error
-message or shown to another user. Call it before shortening the text, because a URL that was cut
-in the middle of its password can no longer be recognized.
+message or shown to another user. To shorten such a text, use `redacted_start`, because a URL that was
+cut in the middle of its password can no longer be recognized.
 """
 
 from __future__ import annotations
@@ -50,11 +50,21 @@ def redact_urls(text: str) -> str:
     return text
 
 
+def redacted_start(text: str, characters_max: int) -> str:
+    """Return the start of the text without secrets. The rest of a long text is not parsed."""
+    start = text[:characters_max]
+    if text.find("@", characters_max) < 0:
+        return redact_urls(start)[:characters_max]
+    return redact_urls(f"{start}@").removesuffix("@")[:characters_max]
+
+
 def _without_login(url: re.Match[str]) -> str:
     separator, rest = url.groups()
     authority = _AUTHORITY.findall(rest[: rest.rfind("@") + 1])[0]
     if not authority or ("@" not in authority and _HOST_AND_PORT.fullmatch(authority)):
         return url[0]  # Any "@" belongs to the path or the query.
+    if authority == "USER@":
+        return url[0]  # This is how messages describe the form of a URL.
     # People forget to escape "@", "/", "?" and "#" in a password, so it may reach to the last "@".
     login_end = rest.rfind("@") if ":" in authority else authority.rfind("@")
     return f"{separator}{REDACTED}{rest[login_end:]}"

@@ -33,6 +33,7 @@ from streamlog.queues.core.definition import (
 )
 from streamlog.queues.forwarding import Forwarding, guarded
 from streamlog.queues.holds import holds_in
+from streamlog.queues.label_secrets import may_change, without_passwords
 from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.owners import owner_of
 from streamlog.queues.queue import Queue
@@ -126,6 +127,8 @@ class QueueService(Forwarding[QueueCoordinator]):
             for each in topics:  # Also after the answer: a long poll may outlast a right.
                 call.permit.require(each)
             if not answer.topics:
+                if name == "DescribeQueue" and not may_change(self._view, call, queue):
+                    return without_passwords(answer.response)
                 return answer.response
             if len(self._topics) >= REMEMBERED_MAX:
                 self._topics.clear()

@@ -26,6 +26,7 @@ from streamlog.cli.progress import StatusLine
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
 from streamlog.doctor.checks import judge
+from streamlog.model.redaction import REDACTED
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.version import VERSION
 
@@ -163,7 +164,6 @@ def _end_of(path: Path) -> str:
 
 def _settings(path: Path) -> dict[str, str]:
     """Without comments; nobody knows what stands under an unknown name, or in place of a path."""
-    from streamlog.cli.node.logs import REDACTED
     from streamlog.cli.node.resolved_settings import read_file
     from streamlog.model.settings.node import NODE_SETTINGS
 

@@ -13,6 +13,7 @@ from streamlog.cli.failure import CommandFailed
 from streamlog.cli.node.resolved_settings import check_settings, resolve, unknown_variables
 from streamlog.cli.node.settings import ENVIRONMENT_PREFIX, given, with_options
 from streamlog.cli.output import Output, OutputOption, counted, show, show_json
+from streamlog.model.redaction import redact_urls
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.setting import readable
 
@@ -53,7 +54,7 @@ def show_settings(
             [
                 {
                     "setting": each.key,
-                    "value": each.value,
+                    "value": redact_urls(each.value),
                     "default": each.default,
                     "live": NODE_SETTINGS[each.key].live,
                     "origin": {"kind": each.origin.kind, "name": each.origin.name or None},
@@ -66,7 +67,7 @@ def show_settings(
         [
             {
                 "setting": each.key,
-                "value": readable(NODE_SETTINGS, each.key, each.value) or '""',
+                "value": readable(NODE_SETTINGS, each.key, redact_urls(each.value)) or '""',
                 "change": "live" if NODE_SETTINGS[each.key].live else "restart",
                 "from": str(each.origin),
             }

@@ -5,8 +5,8 @@ in `extra`. Here they are made JSON, or readable text, on a thread of their own;
 falls behind by EVENTS_WAITING_MAX events, further ones are counted and dropped, since a terminal
 that nobody reads must not stop a node.
 
-No code logs a secret on purpose. Against a slip, values are redacted by their names, and tokens and
-private keys by their shape, also in tracebacks.
+No code logs a secret on purpose. Against a slip, values are redacted by their names, and tokens,
+private keys and the passwords in URLs by their shape, also in tracebacks.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from logging.handlers import QueueHandler, QueueListener
 from typing import Any, Final
 
 from streamlog.host.grpc_log import handshake_failures_logged
+from streamlog.model.redaction import REDACTED, redact_urls
 
 EVENTS_WAITING_MAX = 10_000
 STOP_TIMEOUT_SECONDS = 5.0
@@ -30,7 +31,6 @@ _NOT_VALUES: Final = frozenset({*vars(logging.makeLogRecord({})), "message", "as
 """Attributes of a log record that did not come from `extra`."""
 _COLORS: Final = {"debug": 32, "info": 32, "warning": 33, "error": 31, "critical": 31}
 """Of a terminal, by level."""
-REDACTED: Final = "[redacted]"
 _SECRET_NAME = re.compile(
     r"(password|secret|token|token.hash|authorization|credentials?|jwt|salt"
     r"|(api|private|stored|server|session|decoy).key)$",
@@ -38,7 +38,7 @@ _SECRET_NAME = re.compile(
 )
 _SECRET_TEXT = re.compile(
     r"slk_[0-9a-f]{16}_\w+|sls_SCRAM[\w.:@-]+|(?<![\w-])eyJ[\w-]+\.[\w-]+\.[\w-]*"
-    r"|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*|(?<=://)[^\s/@\x22]+(?=@)"
+    r"|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
 )
 
 
@@ -96,17 +96,17 @@ class EventFormatter(logging.Formatter):
         line = f"{time} [{color}{level:<9}{plain}] {bold}{event:<30}{plain} [{record.name}] "
         line += " ".join(f"{name}={_text(value)}" for name, value in told)
         text = line if failure is None else f"{line}\n{self.formatException(failure)}"
-        return _SECRET_TEXT.sub(REDACTED, text)
+        return _redacted_text(text)
 
 
 def redacted(value: Any) -> Any:
     """Without what is named like a secret, or looks like a token, a key, or the login in a URL."""
     match value:
         case str():
-            return _SECRET_TEXT.sub(REDACTED, value)
+            return _redacted_text(value)
         case Mapping():
             return {
-                name: REDACTED if _SECRET_NAME.search(str(name)) else redacted(part)
+                redacted(name): REDACTED if _SECRET_NAME.search(str(name)) else redacted(part)
                 for name, part in value.items()
             }
         case list():
@@ -115,6 +115,10 @@ def redacted(value: Any) -> Any:
             return tuple(map(redacted, value))
         case _:
             return value
+
+
+def _redacted_text(text: str) -> str:
+    return _SECRET_TEXT.sub(REDACTED, redact_urls(text))
 
 
 def _text(value: object) -> str:

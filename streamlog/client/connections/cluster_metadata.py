@@ -44,6 +44,7 @@ from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
 from streamlog.model.errors import UNAVAILABLE, Reason
+from streamlog.model.redaction import redact_urls
 from streamlog.v1.log_service_pb2 import (
     GetMetadataRequest,
     GetMetadataResponse,
@@ -502,7 +503,7 @@ def parse_bootstrap(bootstrap: str | Sequence[str]) -> tuple[str, ...]:
     for address in addresses:
         host, colon, port = address.rpartition(":")
         if not (host and colon and port.isdigit() and 1 <= int(port) <= 65_535):
-            raise ValueError(f"{address!r} is not host:port with a port of 1 to 65535")
+            raise ValueError(f"{redact_urls(address)!r} is not host:port with a port of 1 to 65535")
     if not addresses:
         raise ValueError(f"bootstrap names no node; give it as {wanted}")
     return addresses

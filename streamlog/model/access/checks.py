@@ -24,6 +24,7 @@ from streamlog.model.access.entries import (
     User,
 )
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.redaction import redacted_start
 
 TEXT_CHARACTERS_MAX: Final = 255
 EXPIRY_MS_MAX: Final = 253_402_214_400_000
@@ -120,7 +121,7 @@ def _within(field: str, value: int, low: int, high: int) -> None:
 
 def _require(holds: bool, field: str, value: str | int, allowed: str) -> None:
     if not holds:
-        shown = value[:TEXT_CHARACTERS_MAX] if isinstance(value, str) else value
+        shown = redacted_start(value, TEXT_CHARACTERS_MAX) if isinstance(value, str) else value
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"{field} is {shown!r}, it must be {allowed}",

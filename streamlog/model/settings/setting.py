@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.redaction import redacted_start
 from streamlog.model.settings.quantity import parse_quantity, quantity_text
 
 if TYPE_CHECKING:
@@ -98,7 +99,7 @@ def refusal(key: str, value: object, allowed: str) -> StreamlogError:
     """The error for a value outside the range; names key, value and range."""
     shown = str(value)
     if len(shown) > TEXT_CHARACTERS_MAX:
-        shown = shown[:TEXT_CHARACTERS_MAX] + "…"
+        shown = redacted_start(shown, TEXT_CHARACTERS_MAX) + "…"
     return StreamlogError(
         Reason.INVALID_CONFIG,
         f"{key} = {shown!r} is not allowed: {allowed}",

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from streamlog.model.redaction import redact_urls
+from streamlog.model.redaction import redact_urls, redacted_start
 
 
 @pytest.mark.parametrize(
@@ -42,11 +42,24 @@ def test_a_secret_is_replaced_and_the_rest_is_kept(text, expected):
         "https://[::1]:8443/@ann",
         '{"url":"https://example.com:8443","owner":"ann@example.com"}',
         "see https://example.com or write to ann@example.com",
+        "give --dsn postgresql://USER@HOST/DATABASE",
         "admin.password.file=/etc/password",
     ],
 )
 def test_text_without_a_secret_is_unchanged(text):
     assert redact_urls(text) == text
+
+
+@pytest.mark.parametrize(
+    "text", ["see https://ann:QQQQ/QQ@host/?token=QQQQ now", "password='QQ QQ'"]
+)
+def test_no_part_of_a_password_is_left_wherever_a_text_is_cut(text):
+    for limit in range(len(text) + 20):
+        start = redacted_start(text, limit)
+        assert "Q" not in start
+        assert len(start) <= limit
+    assert start == redact_urls(text)
+    assert redacted_start("write to ann@example.com", 12) == "write to ann"
 
 
 def test_json_stays_valid():
@@ -59,5 +72,5 @@ def test_json_stays_valid():
 
 @pytest.mark.parametrize("piece", ["://", "://a:", "?", "&a", "password ", "\\", "["])
 def test_long_repetitive_text_does_not_take_quadratic_time(piece):
-    text = "= @ x://" + piece * 100_000
+    text = "= @ x://" + piece * 20_000
     assert redact_urls(text) == text

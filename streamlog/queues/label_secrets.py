@@ -1,0 +1,31 @@
+"""Hides the passwords in a queue's labels from users who may not change the queue."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.ports import Call
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import Operation, ResourceType
+from streamlog.model.redaction import redact_urls
+from streamlog.queues.owners import lacking, owner_of
+from streamlog.v1.queue_service_pb2 import DescribeQueueResponse
+
+_SNS_FILTER: Final = ".FilterPolicy"
+"""The SQS gateway applies these labels for each publisher, so they must arrive unchanged."""
+
+
+def may_change(view: ClusterView, call: Call, queue: str) -> bool:
+    """Return whether the caller has the permission on the queue that AlterQueue needs."""
+    return not lacking(view, owner_of(call), Operation.DELETE, ResourceType.GROUP, queue)
+
+
+def without_passwords(serialized: bytes) -> bytes:
+    """Return a DescribeQueueResponse in which the URLs in the labels are redacted."""
+    response = DescribeQueueResponse.FromString(serialized)
+    labels = response.queue.definition.labels
+    for key, value in sorted(labels.items()):
+        if not key.endswith(_SNS_FILTER):
+            del labels[key]
+            labels[redact_urls(key)] = redact_urls(value)
+    return response.SerializeToString(deterministic=True)

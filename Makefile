@@ -2,7 +2,9 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # The first that runs is taken: a shim of pyenv may stand for an interpreter that is not there.
-PYTHON ?= python3.13 python3.12 python3.11 python3
+# 3.14 comes late because `make proto` can not run on it.
+PYTHON ?= python3.13 python3.12 python3.11 python3.14 python3
+NEWEST_PYTHON ?= 3.14
 SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
 VENV := .venv
 BIN := $(VENV)/bin
@@ -11,7 +13,7 @@ JOBS ?= 2
 # How often a test that failed is tried again; each that needed it is named at the end.
 RERUNS ?= 0
 
-.PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest demo test test-long lint check sim \
+.PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs test-console pictures wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
@@ -35,6 +37,8 @@ $(VENV)/.compiled: $(CODEC) hatch_build.py | $(VENV)/.installed
 install: $(VENV)/.installed $(VENV)/.compiled  ## Make the virtual environment, and compile the codec.
 
 proto: install  ## Generate Python, the API reference and test vectors from proto/ and contract/mapping_table.py.
+	@$(BIN)/python -c 'import sys; sys.exit(sys.version_info >= (3, 14))' || { echo "error: make proto needs" \
+	  "Python 3.11 to 3.13; the generator for 3.14 writes code that protobuf 5 and 6 refuse" >&2; exit 1; }
 	$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --pyi_out=. \
 	  $$(cd proto && find . -name '*.proto' | sed 's,^\./,,' | sort)
 	$(BIN)/python -m contract.mapping
@@ -112,6 +116,15 @@ test-lowest: install  ## Tests with the oldest versions of other packages that p
 	  tests/unit/streamlog/server/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
 	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py \
 	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/server/metrics/test_alerts.py
+
+test-newest: install  ## Some tests with Python 3.14 and the newest gRPC and protobuf; NEWEST_PYTHON=/path/to/python.
+	$(BIN)/uv venv --quiet --clear --no-python-downloads --python $(NEWEST_PYTHON) $(VENV)/newest
+	$(BIN)/uv pip install --quiet --python $(VENV)/newest --editable '.[server,console,sqs,arrow]' grpcio-tools \
+	  $$($(BIN)/pip freeze | grep -E '^(pytest|hypothesis|httpx|confluent)')
+	$(VENV)/newest/bin/python -m pytest -n $(JOBS) -rR --reruns $(RERUNS) -m "not long and not exhaustive" \
+	  tests/unit/streamlog/host tests/unit/streamlog/model tests/unit/streamlog/client/connections \
+	  tests/integration/test_background_defects.py tests/integration/test_provider_roles.py \
+	  tests/integration/test_one_node.py tests/integration/secure_client
 
 test-engines: install  ## Read with real Spark, Dask, Polars and pandas; needs Java 17 and 1.5 GB.
 	test -x $(VENV)/engines/bin/python || $(BIN)/python -m venv --without-pip $(VENV)/engines

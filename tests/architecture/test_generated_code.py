@@ -6,11 +6,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from contract import mapping
 
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the pinned generator needs 3.13 or older")
 def test_generated_code_is_fresh(tmp_path: Path) -> None:
     """`make proto` would change nothing; else run it and commit the output."""
     protos = sorted(str(p.relative_to(ROOT / "proto")) for p in (ROOT / "proto").rglob("*.proto"))

@@ -69,7 +69,9 @@ def test_all_ports_take_a_good_certificate_and_keep_it_when_the_next_is_bad(node
     https = f"--https-cert-file={own}/server.crt", f"--https-key-file={own}/server.key"
     with ExitStack() as stack:
         servers = []
-        for words, port in zip((["console"], ["gateway", "sqs", "--no-signatures"]), node.web_ports, strict=True):
+        for words, port in zip(
+            (["console"], ["gateway", "sqs", "--no-signatures"]), node.web_ports, strict=True
+        ):
             command = [sys.executable, "-m", "streamlog.cli.main", *words, *https]
             servers.append(
                 subprocess.Popen(

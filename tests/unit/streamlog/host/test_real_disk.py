@@ -174,6 +174,7 @@ async def test_operations_take_effect_in_the_order_of_the_calls(
     await file.close()
 
 
+@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="every read goes to a thread")
 async def test_reads_do_not_wait_for_writes_of_other_bytes(
     gated: RealDisk, calls: GatedCalls
 ) -> None:
@@ -260,6 +261,7 @@ async def test_nothing_follows_a_failed_flush(gated: RealDisk, calls: GatedCalls
         await file.close()
 
 
+@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="every read goes to a thread")
 async def test_read_nowait(disk: RealDisk, tmp_path: Path) -> None:
     """What is in the page cache comes at once; the end cuts short; what was dropped from the
     cache would need the disk."""

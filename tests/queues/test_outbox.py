@@ -21,6 +21,10 @@ from streamlog.client import Client
 from streamlog.storage.segments.log_state import PRODUCERS_MAX
 
 STREAMLOG = sys.executable, "-m", "streamlog.cli.main"
+WAITING = "SELECT 1 FROM pg_locks WHERE NOT granted"
+DISCONNECT = (
+    "COMMIT; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'reader'"
+)
 STOPPING = """
 import asyncio, os, signal
 from streamlog.cli import main
@@ -31,7 +35,7 @@ async def stopping(*arguments):
         {step} = real
         print("stopped", flush=True)
         os.kill(os.getpid(), signal.SIGSTOP)
-    await asyncio.shield(real(*arguments))
+    return await asyncio.shield(real(*arguments))
 {step} = stopping
 main.main()
 """
@@ -292,11 +296,165 @@ async def test_a_wrong_start_ends_with_advice(box):
         (["--table", "missing"], 1, "--print-sql"),
         (["--dsn", f"{box.postgres.dsn} user=stranger"], 1, "authentication failed"),
         (["password=hunter2"], 2, "one value"),
+        (["--table", "postgresql://me:hunter2@db/shop"], 2, "give that as --dsn"),
     ]:
         assert box.start(*options).wait(60) == code
         await box.said(words)
     assert "hunter2" not in box.log.read_text()
     assert box.postgres.password not in box.log.read_text()
+
+
+async def test_one_reader_stays_active_when_a_migration_recreates_the_table(box):
+    for words in ("reading", "standing by"):
+        box.start()
+        await box.said(words)
+    box.sql("DROP TABLE {table};" + DEFINITION + "GRANT ALL ON {table} TO reader")
+    for first in range(0, 600, 10):
+        box.insert(f"SELECT TOPIC, 'k', generate_series({first}, {first + 9})")
+        await asyncio.sleep(0.05)
+    assert await box.values() == {"k": list(range(600))}
+    holders = "SELECT count(DISTINCT pid) FROM pg_locks WHERE locktype = 'advisory'"
+    assert box.sql(holders) == [(1,)]
+
+
+@pytest.mark.parametrize("step", ["Batches.end", "Table.mark", "Batches.send", "Table.delete"])
+async def test_a_row_that_reuses_an_id_is_not_taken_for_the_one_that_was_read(box, step):
+    reader = await box.stopped_before(step)
+    emptying = asyncio.create_task(
+        asyncio.to_thread(
+            box.sql,
+            "TRUNCATE {table} RESTART IDENTITY;"
+            "INSERT INTO {table} (topic, key, value) VALUES (TOPIC, 'new', '7')",
+        )
+    )
+    await until(lambda: emptying.done() or box.sql(WAITING))
+    reader.send_signal(signal.SIGCONT)
+    await emptying
+    assert (await box.values())["new"] == [7]
+
+
+async def test_a_locked_row_holds_only_its_key_and_goes_out_with_its_update(box):
+    box.insert("VALUES (TOPIC, 'k', '0'), (TOPIC, 'k', '2'), (TOPIC, 'free', '1')")
+    with box.postgres.connect() as operator:
+        operator.execute(box.text("UPDATE {table} SET value = '1' WHERE id = 1"))
+        box.start()
+        assert await box.values(left=2) == {"free": [1]}
+        await box.said("of its key: another transaction has locked it")
+    assert await box.values() == {"k": [1, 2], "free": [1]}
+
+
+async def test_a_bulk_update_does_not_end_the_reader(box):
+    await box.admin.alter_topic(box.topic, config={"max.batch.bytes": 1 << 20})
+    box.insert("SELECT TOPIC, n, 0 FROM generate_series(1, 11000) n")
+    with box.postgres.connect() as operator:
+        operator.execute(box.text("UPDATE {table} SET value = '1'"))
+        box.start()
+        await box.said("of its topic: another transaction has locked it")
+    assert await box.values() == {str(n): [1] for n in range(1, 11001)}
+
+
+@pytest.mark.parametrize("step", ["Batches.end", "Table.mark", "Batches.send", "Table.delete"])
+async def test_an_update_during_a_round_is_stored_or_finds_no_row(box, step):
+    reader = await box.stopped_before(step)
+    update = "UPDATE {table} SET value = '9' WHERE id = 1 RETURNING id"
+    updating = asyncio.create_task(asyncio.to_thread(box.sql, update))
+    await until(lambda: updating.done() or box.sql(WAITING))
+    reader.send_signal(signal.SIGCONT)
+    first = 9 if await updating else 1
+    assert await box.values() == {"k": [first, 2]}
+
+
+@pytest.mark.parametrize(
+    ("step", "change", "expected"),
+    [
+        ("Batches.send", "value = '9'", {"k": [9, 2]}),
+        ("Batches.send", "key = 'other'", {"other": [1], "k": [2]}),
+        ("Table.delete", "value = '9'", {"k": [1, 2, 9]}),
+    ],
+)
+async def test_an_update_after_a_crash_is_not_lost(box, step, change, expected):
+    (await box.stopped_before(step)).kill()
+    box.sql(f"UPDATE {{table}} SET {change} WHERE id = 1")
+    box.start()
+    assert await box.values() == expected
+    await box.client.producer().send(box.topic, b"0", key=b"other")
+    places = {each.partition async for each in box.client.read(box.topic) if each.key == b"other"}
+    assert len(places) == 1
+
+
+async def test_a_migration_that_copies_marked_rows_repeats_none(box):
+    (await box.stopped_before("Table.delete")).kill()
+    box.sql(
+        "CREATE TEMPORARY TABLE kept AS TABLE {table}; DROP TABLE {table};"
+        + DEFINITION.replace("IDENTITY", "IDENTITY (START 50)")
+        + "GRANT ALL ON {table} TO reader; INSERT INTO {table} (topic, key, value, batch)"
+        " SELECT topic, key, value, batch FROM kept ORDER BY id"
+    )
+    box.start()
+    assert await box.values() == {"k": [1, 2]}
+
+
+@pytest.mark.parametrize(
+    ("begin", "end"),
+    [
+        ("ALTER TABLE {table} RENAME TO away", "ALTER TABLE away RENAME TO {short}"),
+        ("ALTER TABLE {table} RENAME headers TO h", "ALTER TABLE {table} RENAME h TO headers"),
+        ("REVOKE ALL ON {table} FROM reader", "GRANT ALL ON {table} TO reader"),
+        (
+            "ALTER ROLE reader SET default_transaction_read_only = on;" + DISCONNECT,
+            "ALTER ROLE reader RESET ALL",
+        ),
+        ("ALTER ROLE reader NOLOGIN;" + DISCONNECT, "ALTER ROLE reader LOGIN"),
+    ],
+    ids=["no table", "no column", "no permission", "read-only", "no login"],
+)
+async def test_a_temporary_condition_is_waited_out(box, begin, end):
+    box.start()
+    await box.said("reading")
+    try:
+        box.sql(begin)
+        await box.said("connecting again", 1 + (DISCONNECT in begin))
+    finally:
+        box.sql(end.replace("{short}", quoted(box.name.partition(".")[2])))
+    box.insert("VALUES (TOPIC, 'k', '1')")
+    assert await box.values() == {"k": [1]}
+
+
+async def test_a_reader_may_start_before_its_database(box):
+    box.insert("VALUES (TOPIC, 'k', '1')")
+    box.postgres.control("stop")
+    try:
+        box.start()
+        await box.said("connecting again")
+    finally:
+        box.postgres.control("start")
+    assert await box.values() == {"k": [1]}
+
+
+async def test_columns_may_be_jsonb_and_uuid_also_after_a_migration(box):
+    box.start()
+    await box.said("reading")
+    key = str(uuid4())
+    box.sql(
+        "DROP TABLE {table}; CREATE TABLE {table} (id uuid PRIMARY KEY DEFAULT gen_random_uuid(),"
+        " topic varchar(99), key uuid, value jsonb, headers json, batch text);"
+        "GRANT ALL ON {table} TO reader; INSERT INTO {table} (topic, key, value, headers) VALUES"
+        f""" (TOPIC, '{key}', '{{"a": "ö"}}', '{{"h": "1"}}'), (TOPIC, NULL, '7', 'null'),"""
+        " (TOPIC, gen_random_uuid(), '8', '[]')"
+    )
+    await until(lambda: box.left() == 1)
+    await box.said("its headers are not a JSON object")
+    found = {(r.key, r.value, r.headers[:-1]) async for r in box.client.read(box.topic)}
+    assert found == {(key.encode(), '{"a": "ö"}'.encode(), (("h", b"1"),)), (None, b"7", ())}
+
+
+async def test_a_column_may_change_its_type(box):
+    box.sql("ALTER TABLE {table} ALTER value TYPE jsonb USING value::jsonb")
+    box.start()
+    await box.said("reading")
+    box.sql("ALTER TABLE {table} ALTER value TYPE bytea USING value::text::bytea")
+    box.insert("VALUES (TOPIC, 'k', '1')")
+    assert await box.values() == {"k": [1]}
 
 
 @pytest.mark.parametrize("cluster", [(1, True)], ids=["closed"], indirect=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple
@@ -17,6 +18,7 @@ from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.errors import from_transport, from_wire
 from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_record, headers_fields
+from streamlog.client.records import Headers
 from streamlog.client.transport import TransportError
 from streamlog.model import batch as format_
 from streamlog.model.record_set import encode_payload, new_compressor
@@ -29,6 +31,9 @@ TOKEN_BYTES: Final = 8
 EPOCH_MAX: Final = 2**31 - 1
 TIMEOUT_S: Final = 10
 METADATA_AGE_S: Final = 1
+
+Content = tuple[bytes | None, bytes | None, Headers]
+"""A record's key, value and headers."""
 
 
 class Batch(NamedTuple):
@@ -49,8 +54,16 @@ def as_bytes(content: str | bytes | None) -> bytes | None:
     return content.encode() if isinstance(content, str) else content
 
 
+def content_of(row: Row) -> Content:
+    """Return what the row's record holds, without the reader's own header."""
+    headers = tuple((name, as_bytes(value)) for name, value in row.headers or ())
+    return as_bytes(row.key), as_bytes(row.value), headers
+
+
 def encoded(row: Row, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
     """As the record with this index in a batch. Raises ValueError."""
+    if row.headers is None:
+        raise ValueError("its headers are not a JSON object")
     headers = [*row.headers, [HEADER, f"{token}:{row.id}"]]
     fields = headers_fields([(name, as_bytes(value)) for name, value in headers])
     return encode_record(as_bytes(row.key), as_bytes(row.value), b"", fields + OFFSET_FIELDS[index])
@@ -95,17 +108,23 @@ class Batches:
         to = batch.topic_id, batch.partition
         return (await OffsetLookup(LeaderCalls(self._metadata)).find([to], "latest"))[0].offset
 
-    async def is_stored(self, batch: Batch) -> bool:
-        """By the log itself: a partition forgets a producer when many others have come since."""
+    async def stored(self, batch: Batch) -> Counter[Content]:
+        """Return the batch's records from the log, or none if it is not there.
+
+        The log itself is searched, because a partition forgets a producer after many others.
+        """
         reading = self._client.read(batch.topic, partitions=[batch.partition], start=batch.start)
-        token = batch.token.encode()
+        prefix, found = f"{batch.token}:".encode(), Counter[Content]()
         async with aclosing(reading.batches()) as parts, asyncio.timeout(TIMEOUT_S) as timeout:
             async for part in parts:
                 timeout.reschedule(asyncio.get_running_loop().time() + TIMEOUT_S)
-                headers = (header for record in part.records for header in record.headers)
-                if any(name == HEADER and token in (value or b"") for name, value in headers):
-                    return True
-        return False
+                for record in part.records:
+                    name, value = record.headers[-1] if record.headers else ("", None)
+                    if name == HEADER and (value or b"").startswith(prefix):
+                        found[record.key, record.value, tuple(record.headers[:-1])] += 1
+                    elif found:  # The records of a batch are stored together.
+                        return found
+        return found
 
     async def send(self, batch: Batch, rows: Sequence[Row]) -> None:
         """One attempt: only a reader that still has the lock may make another."""

@@ -46,7 +46,7 @@ def outbox(
         raise CommandFailed(
             "psycopg is not installed: pip install 'streamlog-platform[postgres]'"
         ) from None
-    from streamlog.cli.outbox.reader import read_outbox
+    from streamlog.cli.outbox.sessions import read_outbox
     from streamlog.cli.outbox.table import DEFINITION, connection_options, quoted
 
     if dsn and not print_sql:

@@ -1,7 +1,12 @@
 """Marks rows with a batch, sends it, and deletes them.
 
+A round has two transactions. The first commits the marks. The second locks the rows, sends them and
+deletes them, so that nobody can update a row while it is on its way. Neither waits for a row that
+another transaction has locked.
+
 Invariants: a row is sent only in the batch that its committed mark names. No new batch is made for a
-topic that has marked rows from an earlier round.
+topic that has marked rows from an earlier round. A row is deleted only when its current content is
+stored.
 """
 
 from __future__ import annotations
@@ -11,70 +16,61 @@ import json
 import math
 import time
 from collections import Counter, defaultdict
-from dataclasses import replace
-from typing import Any, Final
-
-import psycopg
+from dataclasses import dataclass, field
+from typing import Final
 
 from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.concurrency import for_each
-from streamlog.cli.outbox.batches import Batch, Batches, as_bytes, encoded
-from streamlog.cli.outbox.table import ROW_BYTES_MAX, Row, Table
+from streamlog.cli.outbox.batches import Batch, Batches, Content, as_bytes, content_of, encoded
+from streamlog.cli.outbox.table import ROW_BYTES_MAX, Locked, Row, RowId, Table
 from streamlog.cli.output import echo
-from streamlog.cli.remote import policy
-from streamlog.cli.target import Target
-from streamlog.client import Client, ClientError, TopicUnknown
+from streamlog.client import ClientError, TopicUnknown
 from streamlog.client.connections.cluster_metadata import TopicView
 from streamlog.client.produce.topic_writer import default_partitioner
 from streamlog.model.batch import PREFIX_BYTES
+from streamlog.model.redaction import redact_urls
 
 POLL_S: Final = 0.1
 RETRY_S: Final = 2.0
 HELD_MAX: Final = 10_000
+LOCKED_KEYS_MAX: Final = 100
+"""When more rows of a batch are locked, its whole topic waits instead of each key."""
+LOCKED: Final = "another transaction has locked it; trying again"
 
 
-def _note(text: str) -> None:
-    echo(f"note: {text}", err=True)
+def note(text: str) -> None:
+    """Tell the operator something on standard error."""
+    echo(f"note: {redact_urls(text)}", err=True)
 
 
-async def read_outbox(options: dict[str, Any], name: str, target: Target) -> None:
-    """Until it is cancelled. Raises CommandFailed, ClientError."""
-    calls = replace(policy(), unknown_topic_wait_ms=0)
-    async with Client(**target.connection(), policy=calls) as client:
-        batches, session = Batches(client), None
-        await batches.init_producer()
-        while True:
-            try:
-                session = await psycopg.AsyncConnection.connect(autocommit=True, **options)
-                async with session:
-                    await Reader(Table(session, name), batches).run()
-            except psycopg.Error as error:
-                why = "PostgreSQL: " + " ".join((error.diag.message_primary or str(error)).split())
-                if isinstance(error, psycopg.ProgrammingError):
-                    why += f"; the reader selects, updates and deletes in {name} (see --print-sql)"
-                if session is None or not isinstance(error, psycopg.OperationalError):
-                    raise CommandFailed(why) from None
-                _note(f"{why}; connecting again")
-            await asyncio.sleep(RETRY_S)
+@dataclass(slots=True, eq=False)
+class _Move:
+    """One batch during a round."""
+
+    batch: Batch
+    rows: list[Row]
+    """All rows that have its mark, or are to get it."""
+    to_send: list[Row]
+    """Those of them that still fit the batch. An update may have changed a key or a size."""
+    is_new: bool
+    end: int = 0
+    """The end of the partition before this round looked for the batch."""
+    stored: Counter[Content] = field(default_factory=Counter)
+    """What the log has of the batch."""
 
 
 class Reader:
-    """Of one session."""
+    """Moves rows for as long as one database session lasts."""
 
     def __init__(self, table: Table, batches: Batches) -> None:
         self._table, self._batches = table, batches
-        self._held: dict[str | int, str] = {}
+        self._held: dict[str | RowId, str] = {}
         """Topics and ids of rows that wait for the next retry, and why."""
-        self._held_before: dict[str | int, str] = {}
+        self._held_before: dict[str | RowId, str] = {}
         self._moved = False
 
     async def run(self) -> None:
-        """Raises psycopg.Error, CommandFailed."""
-        if not await self._table.try_lock():
-            _note(f"standing by: another reader has {self._table.name}")
-            while not await self._table.try_lock():
-                await asyncio.sleep(RETRY_S)
-        _note(f"reading {self._table.name}")
+        """Read a table whose lock is held. Raises psycopg.Error, TableChanged, CommandFailed."""
         await for_each((self._heartbeats, self._rounds), lambda work: work())
 
     async def _heartbeats(self) -> None:
@@ -94,33 +90,47 @@ class Reader:
     async def _round(self) -> bool:
         """Whether it moved a row, or found none."""
         topics = [each for each in self._held if isinstance(each, str)]
-        ids = [each for each in self._held if isinstance(each, int)]
+        ids = [each for each in self._held if not isinstance(each, str)]
         by_topic = defaultdict(list)
         for row in await self._table.next_rows(topics, ids):
             by_topic[row.topic].append(row)
         self._moved = False
-        await for_each(by_topic, lambda name: self._move_topic(name, by_topic[name]))
         if not by_topic:
             await asyncio.sleep(POLL_S)
-        return self._moved or not by_topic
+            return True
+        planned = await for_each(by_topic, lambda name: self._plan(name, by_topic[name]))
+        moves = [move for each in planned.values() for move in each]
+        found = await for_each(moves, self._look_up)
+        moves = await self._mark([each for each in moves if found[each]])
+        if moves:
+            await self._deliver(moves)
+        return self._moved
 
-    async def _move_topic(self, name: str, rows: list[Row]) -> None:
+    async def _plan(self, name: str, rows: list[Row]) -> list[_Move]:
         try:
             topic = await self._batches.topic(name)
-            plan = await (self._new if rows[0].batch is None else self._marked)(topic, rows)
+            if marked := [row for row in rows if row.batch is not None]:
+                return self._marked(topic, marked)
+            return [
+                _Move(await self._batches.new(topic, to), part, part, is_new=True)
+                for to, part in self._fitting(topic, rows).items()
+            ]
         except (ClientError, ValueError) as error:
             self._hold_topic(rows[0], error)
-        else:
-            await for_each(plan, lambda batch: self._move(batch, plan[batch]))
+            return []
 
-    async def _new(self, topic: TopicView, rows: list[Row]) -> dict[Batch, list[Row]]:
-        """For each partition, the first rows that fit in a batch."""
+    def _fitting(
+        self, topic: TopicView, rows: list[Row], keyless_to: int | None = None
+    ) -> dict[int, list[Row]]:
+        """Return for each partition the first rows that fit in a batch."""
         chosen: dict[int, list[Row]] = defaultdict(list)
         used: Counter[int] = Counter()
         room, held_keys = topic.batch_bytes_max - PREFIX_BYTES, set()
         for row in rows:
-            key = as_bytes(row.key)
-            to = (row.id if key is None else default_partitioner(key)) % topic.routing_partitions
+            if (key := as_bytes(row.key)) is not None:
+                to = default_partitioner(key) % topic.routing_partitions
+            else:
+                to = int(row.id) % topic.routing_partitions if keyless_to is None else keyless_to
             if used[to] > room or (key is not None and key in held_keys):
                 continue
             try:
@@ -129,56 +139,144 @@ class Reader:
                     raise ValueError(f"it has {size} bytes, and max.batch.bytes allows {room}")
             except ValueError as error:
                 held_keys.add(key)
-                self._hold(row.id, row, f"of its key: {error}; mend that, or delete the row")
+                self._hold(row.id, row, f"of its key: {error}; correct that, or delete the row")
                 continue
             used[to] += size
             if used[to] <= room:
                 chosen[to].append(row)
-        return {await self._batches.new(topic, to): part for to, part in chosen.items()}
+        return chosen
 
-    async def _marked(self, topic: TopicView, rows: list[Row]) -> dict[Batch, list[Row]]:
+    def _marked(self, topic: TopicView, rows: list[Row]) -> list[_Move]:
+        """Plan another attempt for the batches that an earlier round or reader left."""
         plan = defaultdict(list)
         for row in rows:
             try:
                 plan[Batch(**json.loads(row.batch or ""))].append(row)
             except (TypeError, ValueError):
                 raise ValueError(f"no reader set the column batch of row {row.id}") from None
-        for batch in list(plan):
+        moves = []
+        for batch, part in plan.items():
             if batch.cluster_id != self._batches.cluster_id:
                 raise CommandFailed(
-                    f"row {plan[batch][0].id} was sent to cluster {batch.cluster_id}; name that one"
+                    f"row {part[0].id} was sent to cluster {batch.cluster_id}; name that one"
                     " with --bootstrap, or set the column batch to NULL to send such rows here, too"
                 )
             # Ids of topics rise: a lower one is from a node that lags.
             if batch.topic != topic.name or batch.topic_id < topic.topic_id:
-                await self._table.mark(plan.pop(batch), None)
-        return plan
+                moves.append(_Move(batch._replace(topic=""), part, [], is_new=False))
+            else:
+                fitting = self._fitting(topic, part, batch.partition).get(batch.partition, [])
+                moves.append(_Move(batch, part, fitting, is_new=False))
+        return moves
 
-    async def _move(self, batch: Batch, rows: list[Row]) -> None:
+    async def _look_up(self, move: _Move) -> bool:
+        """Find out what the log has of a batch. Return False if the cluster did not say."""
+        if not move.batch.topic:  # Its topic was recreated, or its rows now name another.
+            return True
         try:
-            end = await self._batches.end(batch)
-            if rows[0].batch is None or not await self._batches.is_stored(batch):
-                await self._table.mark(rows, json.dumps(batch._replace(start=end)._asdict()))
-                await self._batches.send(batch, rows)
+            move.end = await self._batches.end(move.batch)
+            if not move.is_new:
+                move.stored = await self._batches.stored(move.batch)
         except (ClientError, TimeoutError, ValueError) as error:
-            self._hold_topic(rows[0], error)
-        else:
-            await self._table.delete(rows)
-            self._moved = True
+            self._hold_topic(move.rows[0], error)
+            return False
+        return True
+
+    async def _mark(self, moves: list[_Move]) -> list[_Move]:
+        """Commit the marks of the batches that are to be sent. Return the moves that can go on."""
+        if not moves:
+            return []
+        ready = []
+        async with self._table.lock([row for each in moves for row in each.rows]) as locked:
+            for move in moves:
+                if move.is_new:
+                    move.rows = move.to_send = self._available(move.rows, locked)
+                if not move.rows or not self._holds_all(move, locked):
+                    continue
+                if move.to_send and not move.stored:
+                    move.batch = move.batch._replace(start=move.end)
+                    mark = json.dumps(move.batch._asdict())
+                    await self._table.mark(move.rows, mark)
+                    move.rows = [row._replace(batch=mark) for row in move.rows]
+                ready.append(move)
+        return ready
+
+    def _available(self, rows: list[Row], locked: Locked) -> list[Row]:
+        """Leave out the rows that are locked or were changed, with the later rows of their keys."""
+        busy = [row for row in rows if row.id in locked.busy]
+        if len(busy) > LOCKED_KEYS_MAX or (busy and len(self._held) > HELD_MAX // 2):
+            self._hold(busy[0].topic, busy[0], f"of its topic: {LOCKED}")
+            return []
+        available, waiting_keys = [], set()
+        for row in rows:
+            if row.key is not None and row.key in waiting_keys:
+                continue
+            if row.id in locked.ours:
+                available.append(row)
+                continue
+            waiting_keys.add(row.key)
+            if row.id in locked.busy:
+                self._hold(row.id, row, f"of its key: {LOCKED}")
+        return available
+
+    def _holds_all(self, move: _Move, locked: Locked) -> bool:
+        """Return whether a whole batch is as it was read. If not, a later round reads it again."""
+        for row in move.rows:
+            if row.id in locked.busy:
+                self._hold(row.topic, row, f"of its topic: {LOCKED}")
+                return False
+        return all(row.id in locked.ours for row in move.rows)
+
+    async def _deliver(self, moves: list[_Move]) -> None:
+        async with self._table.lock([row for each in moves for row in each.rows]) as locked:
+            moves = [each for each in moves if self._holds_all(each, locked)]
+            for move, done in (await for_each(moves, self._send)).items():
+                if done is None:
+                    continue
+                await self._table.delete(done)
+                done_ids = {row.id for row in done}
+                if rest := [row for row in move.rows if row.id not in done_ids]:
+                    await self._table.mark(rest, None)
+                    if move.stored:
+                        note(
+                            f"row {rest[0].id} was updated after an interrupted attempt to send it;"
+                            " its new content follows in another record"
+                        )
+                self._moved = True
+
+    async def _send(self, move: _Move) -> list[Row] | None:
+        """Return the rows whose current content is stored, or None if that is not known."""
+        try:
+            if move.to_send and not move.stored:
+                await self._batches.send(move.batch, move.to_send)
+                if not move.is_new:  # An earlier attempt, with older content, may have won.
+                    move.stored = await self._batches.stored(move.batch)
+        except (ClientError, TimeoutError, ValueError) as error:
+            self._hold_topic(move.rows[0], error)
+            return None
+        if not move.stored:
+            return move.to_send
+        # By content and not by id, because a migration may have numbered the rows anew.
+        left, done = move.stored.copy(), []
+        for row in move.rows:
+            if left[content := content_of(row)] > 0:
+                left[content] -= 1
+                done.append(row)
+        return done
 
     def _hold_topic(self, row: Row, error: Exception) -> None:
-        advice = "mend that, or update or delete the rows"
+        advice = "correct that, or update or delete the rows"
         if isinstance(error, TopicUnknown):
             advice = "create it ('streamlog topic create'), or update or delete the rows"
         elif isinstance(error, TimeoutError) or getattr(error, "retriable", False):
             advice = "trying again"
         self._hold(row.topic, row, f"of its topic: {str(error) or 'no answer in time'}; {advice}")
 
-    def _hold(self, what: str | int, row: Row, why: str) -> None:
+    def _hold(self, what: str | RowId, row: Row, why: str) -> None:
         if what not in self._held and self._held_before.get(what) != why:
-            _note(f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}")
+            note(f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}")
         self._held.setdefault(what, why)
         if len(self._held) > HELD_MAX:
             raise CommandFailed(
-                f"over {HELD_MAX:,} keys and topics wait; mend the rows named above"
+                f"over {HELD_MAX:,} keys and topics wait; correct the rows named above"
             )

@@ -1,23 +1,31 @@
-"""The outbox table. Each statement is a transaction, on the session that holds the table's lock."""
+"""The outbox table. Every statement runs on the session that holds the reader's advisory locks.
+
+Invariant: a row is marked or deleted only while `lock` holds it, with the content that was read.
+"""
+# ruff: noqa: S608 - statements are put together from constants and the quoted name of the table
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from psycopg import AsyncConnection, AsyncRawCursor, ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
+from psycopg.postgres import types
 from psycopg.sql import Identifier
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.redaction import redact_urls
 
 DEFINITION: Final = """\
 CREATE TABLE {table} (
     id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     topic text NOT NULL,
-    key text, -- or bytea
-    value text, -- or bytea
+    key text, -- or bytea, uuid, bigint
+    value text, -- or bytea, jsonb
     headers jsonb CHECK (jsonb_typeof(headers) = 'object'),
     batch text -- only the reader sets it
 );
@@ -28,46 +36,92 @@ ROW_BYTES_MAX: Final = 16 << 20
 """No topic takes more. A larger row comes without its content, as the last of its round."""
 SESSION_TIMEOUT_MS: Final = 10_000
 LOCK_CLASS: Final = int.from_bytes(b"SLOB")
+"""The advisory lock on the table's OID. Readers of earlier versions take only this one."""
+NAME_LOCK_CLASS: Final = int.from_bytes(b"SLON")
+"""The advisory lock on the table's name, which outlasts a migration that recreates the table."""
+
+RowId = int | UUID
 
 _SESSION: Final = f"""
     SET idle_session_timeout = {SESSION_TIMEOUT_MS}; SET tcp_user_timeout = {SESSION_TIMEOUT_MS};
+    SET idle_in_transaction_session_timeout = {SESSION_TIMEOUT_MS};
+    SET lock_timeout = {SESSION_TIMEOUT_MS}; SET statement_timeout = 0;
     SET synchronous_commit = on; SET default_transaction_isolation = 'read committed';
     SET client_encoding = 'UTF8'; SET row_security = off; SET jit = off"""
-_MARKED: Final = """
-    SELECT id, topic, key, value, ARRAY(SELECT ARRAY[h.key, h.value] FROM jsonb_each_text(headers) h),
-        0, batch
-    FROM {table} WHERE batch IS NOT NULL
-        AND topic = (SELECT min(topic) FROM {table} WHERE batch IS NOT NULL AND topic <> ALL($1))
-    ORDER BY id"""
-_OLDEST: Final = """
+_TRY_LOCK: Final = """
+    SELECT pg_try_advisory_lock($1, hashtext(relnamespace::regnamespace::text || '.' || relname))
+        AND pg_try_advisory_lock($2, oid::int)
+    FROM pg_class WHERE oid = $3::oid"""
+_SHAPE: Final = """
+    SELECT $1::regclass::oid, t.id, t.key, t.value, t.topic, t.headers, t.batch
+    FROM (SELECT) one LEFT JOIN {table} t ON false"""
+_TOPIC: Final = "coalesce(t.topic::text, '')"
+_SIZE: Final = """(coalesce(octet_length({key}), 0)::bigint + coalesce(octet_length({value}), 0)
+    + coalesce(octet_length(t.headers::text), 0))"""
+_VERSION: Final = f"""CASE WHEN {_SIZE} <= {ROW_BYTES_MAX}
+    THEN hashtextextended(ROW(t.topic, t.key, t.value, t.headers)::text, 0) ELSE {_SIZE} END"""
+_CONTENT: Final = f"""
+    t.id, {_TOPIC}, CASE WHEN {_SIZE} <= {ROW_BYTES_MAX} THEN {{key}} END,
+    CASE WHEN {_SIZE} <= {ROW_BYTES_MAX} THEN {{value}} END,
+    CASE coalesce(jsonb_typeof(to_jsonb(t.headers)), 'null') WHEN 'null' THEN ARRAY[]::text[]
+        WHEN 'object' THEN ARRAY(SELECT ARRAY[h.key, h.value] FROM jsonb_each_text(to_jsonb(t.headers)) h)
+    END, {_SIZE}, t.batch, {_VERSION}"""
+_MARKED: Final = f"""
+    SELECT {_CONTENT} FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC} = (
+        SELECT min({_TOPIC}) FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC} <> ALL($1))
+    ORDER BY t.id"""
+_OLDEST: Final = f"""
     WITH oldest AS (
-        SELECT id, topic, coalesce(octet_length(key), 0)::bigint + coalesce(octet_length(value), 0)
-            + coalesce(octet_length(headers::text), 0) AS size
-        FROM {table} WHERE topic <> ALL($1) AND id <> ALL($2::bigint[]) AND (key IS NULL
-            OR (topic, key) NOT IN (SELECT topic, key FROM {table} WHERE id = ANY($2) AND key IS NOT NULL))
-        ORDER BY id LIMIT $3)
-    SELECT o.id, o.topic, key, value,
-        ARRAY(SELECT ARRAY[h.key, h.value] FROM jsonb_each_text(headers) h), o.size, NULL
-    FROM (SELECT *, sum(size) OVER (ORDER BY id) - size AS before FROM oldest) o
-        LEFT JOIN {table} t ON t.id = o.id AND o.size <= $5
-    WHERE o.before < $4 ORDER BY o.id"""
+        SELECT t.id, {_SIZE} AS size FROM {{table}} t
+        WHERE {_TOPIC} <> ALL($1) AND t.id <> ALL($2::{{id}}[]) AND (t.key IS NULL
+            OR ({_TOPIC}, {{key}}) NOT IN (SELECT {_TOPIC}, {{key}} FROM {{table}} t
+                WHERE t.id = ANY($2) AND t.key IS NOT NULL))
+        ORDER BY t.id LIMIT $3)
+    SELECT {_CONTENT}
+    FROM (SELECT id, sum(size) OVER (ORDER BY id) - size AS before FROM oldest) o
+        JOIN {{table}} t ON t.id = o.id
+    WHERE o.before < $4 ORDER BY t.id"""
+_BY_ID: Final = "WHERE id = ANY($1::{id}[])"
+_LOCK: Final = f"SELECT t.id, t.batch, {_VERSION} FROM {{table}} t {_BY_ID} FOR UPDATE SKIP LOCKED"
+_SENT_AS_THEY_ARE: Final = {types[name].oid for name in ("bytea", "text", "varchar", "bpchar")}
+_ID_TYPES: Final = {types[name].oid: name for name in ("int2", "int4", "int8", "numeric", "uuid")}
 
 
 class Row(NamedTuple):
-    """`batch` is its mark: it may have been sent."""
+    """A row as it was read."""
 
-    id: int
+    id: RowId
     topic: str
     key: str | bytes | None
     value: str | bytes | None
-    headers: list[list[Any]]
+    headers: list[list[Any]] | None
+    """None if the column holds something else than a JSON object."""
     size_bytes: int
     batch: str | None
+    """The row's mark. A row that has one may have been sent."""
+    version: int = 0
+    """A hash of the content, which shows whether the row was updated since."""
+
+
+class Locked(NamedTuple):
+    """What `Table.lock` found. A row that was updated or deleted is in neither set."""
+
+    ours: set[RowId]
+    busy: set[RowId]
+    """The rows that another transaction has locked."""
+
+
+class TableChanged(Exception):
+    """The table was recreated, or a column has another type. The reader must start over."""
 
 
 def quoted(name: str) -> str:
     """For SQL. Raises CommandFailed."""
     parts = name.split(".")
+    if redact_urls(name) != name:  # PostgreSQL would repeat a part of it, which nothing recognises.
+        raise CommandFailed(
+            "--table looks like a connection string; give that as --dsn", EXIT_USAGE
+        )
     if len(parts) > 2 or not all(p.isprintable() and 0 < len(p.encode()) < 64 for p in parts):
         raise CommandFailed(
             f"--table {name!r} is not TABLE or SCHEMA.TABLE, of 1 to 63 bytes each", EXIT_USAGE
@@ -103,41 +157,82 @@ def connection_options(dsn: str) -> dict[str, Any]:
 
 
 class Table:
-    """In one session; `name` is quoted. Raises psycopg.Error."""
+    """The table as one session sees it. `name` is quoted. Methods raise psycopg.Error."""
 
     def __init__(self, connection: AsyncConnection, name: str) -> None:
         self._connection, self.name = connection, name
+        self._shape: tuple[int, ...] = ()
+        self._parts = {"table": name}
+        """The parts of the statements that depend on the table."""
+
+    @property
+    def has_order(self) -> bool:
+        """Whether ids tell in which order the rows were inserted."""
+        return self._parts["id"] != "uuid"
 
     async def try_lock(self) -> bool:
-        """It lasts as long as the session, which PostgreSQL ends when it is silent."""
+        """Try to become the table's reader, for as long as this session lasts.
+
+        PostgreSQL ends the session when it is silent. Raises CommandFailed for unusable ids.
+        """
         await self._run(_SESSION)
-        await self.mark([], None)  # A missing right or column shows before there are rows.
+        self._shape = oid, id_type, key_type, value_type, *_ = await self._read_shape()
+        if id_type not in _ID_TYPES:
+            raise CommandFailed(f"the column id of {self.name} must be a whole number or a uuid")
+        self._parts["id"] = _ID_TYPES[id_type]
+        for column, its_type in (("key", key_type), ("value", value_type)):
+            self._parts[column] = f"t.{column}" + "::text" * (its_type not in _SENT_AS_THEY_ARE)
+        await self.mark([], None)  # A missing permission shows before there are rows.
         await self.delete([])
-        lock = "SELECT pg_try_advisory_lock($1, $2::regclass::oid::int)"
-        return await self._run(lock, LOCK_CLASS, self.name) == [(True,)]
+        if await self._run(_TRY_LOCK, NAME_LOCK_CLASS, LOCK_CLASS, oid) == [(True,)]:
+            return True
+        await self._run("SELECT pg_advisory_unlock_all()")
+        return False
 
     async def heartbeat(self) -> None:
-        """Keeps the session."""
+        """Keep the session alive."""
         await self._run("SELECT")
 
-    async def next_rows(self, held_topics: list[str], held_ids: list[int]) -> list[Row]:
-        """All marked rows of one topic, or else the oldest; none with the key of a held row."""
+    async def next_rows(self, held_topics: list[str], held_ids: list[RowId]) -> list[Row]:
+        """Return all marked rows of one topic, or else the oldest rows that no held row precedes.
+
+        Raises TableChanged.
+        """
         found = await self._run(_MARKED, held_topics) or await self._run(
-            _OLDEST, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES, ROW_BYTES_MAX
+            _OLDEST, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
         )
+        if found and await self._read_shape() != self._shape:
+            raise TableChanged
         return list(map(Row._make, found))
 
+    @asynccontextmanager
+    async def lock(self, rows: Sequence[Row]) -> AsyncIterator[Locked]:
+        """Run a transaction that holds those of the rows that are unchanged and not locked."""
+        async with self._connection.transaction():
+            now = {id_: state for id_, *state in await self._run(_LOCK, [row.id for row in rows])}
+            ours = {row.id for row in rows if now.get(row.id) == [row.batch, row.version]}
+            skipped = [row.id for row in rows if row.id not in now]
+            busy = await self._run(f"SELECT id FROM {{table}} {_BY_ID}", skipped) if skipped else []
+            yield Locked(ours, {id_ for (id_,) in busy})
+
     async def mark(self, rows: Iterable[Row], batch: str | None) -> None:
-        """Durably."""
+        """Set or clear the mark of locked rows."""
         ids = [row.id for row in rows]
-        await self._run("UPDATE {table} SET batch = $2 WHERE id = ANY($1::bigint[])", ids, batch)
+        await self._run(f"UPDATE {{table}} SET batch = $2 {_BY_ID}", ids, batch)
 
     async def delete(self, rows: Iterable[Row]) -> None:
-        """All or none."""
-        await self._run("DELETE FROM {table} WHERE id = ANY($1::bigint[])", [r.id for r in rows])
+        """Delete locked rows."""
+        await self._run(f"DELETE FROM {{table}} {_BY_ID}", [row.id for row in rows])
+
+    async def _read_shape(self) -> tuple[int, ...]:
+        """Return the table's OID and the types of its columns."""
+        async with AsyncRawCursor(self._connection) as cursor:
+            await cursor.execute(_SHAPE.format(table=self.name), [self.name], prepare=False)
+            ((oid, *_),) = await cursor.fetchall()
+            return oid, *(each.type_code for each in (cursor.description or [])[1:])
 
     async def _run(self, statement: str, *values: object) -> list[Any]:
         # Not prepared: a plan for an empty table is a bad one for a backlog.
         async with AsyncRawCursor(self._connection) as cursor:
-            await cursor.execute(statement.format(table=self.name), values or None, prepare=False)
+            await cursor.execute(statement.format(**self._parts), values or None, prepare=False)
             return await cursor.fetchall() if cursor.description else []

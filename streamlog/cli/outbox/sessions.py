@@ -1,0 +1,94 @@
+"""Keeps a session with PostgreSQL for the reader, and waits out whatever interrupts it."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from dataclasses import replace
+from typing import Any, Final
+
+import psycopg
+
+from streamlog.cli.failure import CommandFailed
+from streamlog.cli.outbox.batches import Batches
+from streamlog.cli.outbox.reader import RETRY_S, Reader, note
+from streamlog.cli.outbox.table import Table, TableChanged
+from streamlog.cli.remote import policy
+from streamlog.cli.target import Target
+from streamlog.client import Client
+from streamlog.model.redaction import redact_urls
+
+START_S: Final = 30.0
+"""How long the first connection is tried when nothing says whether waiting helps."""
+
+# A failed connection has no SQLSTATE, so only its text tells the cause.
+_WRONG_DSN: Final = re.compile(
+    "authentication failed|no password|does not exist|pg_hba|permission denied|invalid|certificate"
+)
+_TEMPORARY: Final = re.compile(
+    "the database system is|accepting connections|too many|connection slots|read-only"
+)
+
+
+async def read_outbox(options: dict[str, Any], name: str, target: Target) -> None:
+    """Read the table until this is cancelled. Raises CommandFailed, ClientError."""
+    calls = replace(policy(), unknown_topic_wait_ms=0)
+    async with Client(**target.connection(), policy=calls) as client:
+        batches = Batches(client)
+        await batches.init_producer()
+        await _Sessions(options, name, batches).run()
+
+
+class _Sessions:
+    """One session after another. Once the table was usable, no database error ends the command."""
+
+    def __init__(self, options: dict[str, Any], name: str, batches: Batches) -> None:
+        self._options, self._name, self._batches = options, name, batches
+        self._give_up_at_s = time.monotonic() + START_S
+        self._has_started = False
+        self._last_problem = ""
+
+    async def run(self) -> None:
+        while True:
+            try:
+                session = await psycopg.AsyncConnection.connect(autocommit=True, **self._options)
+                async with session:
+                    await self._read(Table(session, self._name))
+            except TableChanged:
+                note(f"{self._name} was recreated or altered; starting over")
+                continue
+            except psycopg.Error as error:
+                self._failed(error)
+            await asyncio.sleep(RETRY_S)
+
+    async def _read(self, table: Table) -> None:
+        is_reader = await table.try_lock()
+        self._has_started, self._last_problem = True, ""
+        if not is_reader:
+            note(f"standing by: another reader has {table.name}")
+            while not await table.try_lock():
+                await asyncio.sleep(RETRY_S)
+        note(f"reading {table.name}")
+        if not table.has_order:
+            note("the column id is a uuid, so rows are not sent in the order of their inserts")
+        await Reader(table, self._batches).run()
+
+    def _failed(self, error: psycopg.Error) -> None:
+        """Report an error once while it lasts. Raises CommandFailed if the start was wrong."""
+        why = "PostgreSQL: " + " ".join((error.diag.message_primary or str(error)).split())
+        if isinstance(error, psycopg.ProgrammingError):
+            why += f"; the reader selects, updates and deletes in {self._name} (see --print-sql)"
+        if not (self._has_started or self._may_pass(error)):
+            raise CommandFailed(redact_urls(why)) from None
+        if why != self._last_problem:
+            note(f"{why}; connecting again")
+        self._last_problem = why
+
+    def _may_pass(self, error: psycopg.Error) -> bool:
+        """Return whether an error at the start is worth waiting out."""
+        if not isinstance(error, psycopg.OperationalError | psycopg.InternalError):
+            return False
+        if error.sqlstate is not None or _TEMPORARY.search(str(error)):
+            return True
+        return not _WRONG_DSN.search(str(error)) and time.monotonic() < self._give_up_at_s

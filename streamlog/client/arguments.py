@@ -8,13 +8,14 @@ allowed: TypeError for a value of a wrong kind, ValueError for one out of its ra
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from inspect import iscoroutinefunction
 from numbers import Real
 from operator import index
-from typing import Any, Final
+from typing import Any, Final, overload
 
 from streamlog.client.records import TopicPartition
+from streamlog.model.time_units import check_unit
 
 _PAIRS: Final = (tuple, list)
 OFFSET_MAX: Final = 2**63 - 1
@@ -24,6 +25,24 @@ Partitions = tuple[str, int] | Collection[tuple[str, int]]
 
 TimeMs = int | datetime
 """Unix milliseconds, or a datetime that knows its time zone."""
+
+Milliseconds = float | timedelta
+"""A duration in an argument whose name ends in `_ms`: a number of milliseconds, or a timedelta."""
+
+_DURATIONS_MS: Final = range(1_000, 10**11)
+"""As times, these numbers are before March 1973."""
+
+
+@overload
+def as_ms(duration: Milliseconds) -> float: ...
+@overload
+def as_ms(duration: Milliseconds | None) -> float | None: ...
+def as_ms(duration: Milliseconds | None) -> float | None:
+    """Convert a timedelta to whole milliseconds, rounding up. Return anything else unchanged."""
+    if isinstance(duration, timedelta):
+        whole_ms, rest = divmod(duration, timedelta(milliseconds=1))
+        return whole_ms + bool(rest)
+    return duration
 
 
 def check_range(
@@ -72,7 +91,7 @@ def counts(name: str, values: object) -> list[int]:
 
 
 def settings(values: object) -> dict[str, str]:
-    """Settings by name; a number, True or False is as good as its text."""
+    """Return settings by name as text. Numbers, booleans and timedeltas are converted."""
     if values is None:
         return {}
     found: dict[str, str] = {}
@@ -84,6 +103,12 @@ def settings(values: object) -> dict[str, str]:
         ) from None
     for key, value in given.items():
         check_text(**{"a setting's name": key})
+        if isinstance(value, timedelta):
+            if not key.endswith(".ms"):
+                raise TypeError(f"{key} is {value!r}; only settings named *.ms take a timedelta")
+            if value < timedelta(0):  # -1 ms would mean "unlimited".
+                raise ValueError(f"setting {key} is {value!r}; a duration must not be negative")
+            value = as_ms(value)
         if isinstance(value, bool):
             value = str(value).lower()
         if not isinstance(value, str | int | float):
@@ -196,8 +221,27 @@ def _is_collection_of_pairs(value: object) -> bool:
     )
 
 
-def milliseconds(name: str, time: object, bits: int = 63) -> int:
-    """Unix milliseconds of a time; less than 2 to the `bits`, either way."""
+def milliseconds(name: str, time: object) -> int:
+    """Return the Unix milliseconds of a time. Refuse a number that is plainly in another unit."""
+    found = any_milliseconds(name, time)
+    if not isinstance(time, datetime):
+        check_unit(name, found)
+    return found
+
+
+def expiry_ms(name: str, time: object) -> int:
+    """Return the Unix milliseconds of an expiry. Also refuse a number that is a duration."""
+    found = milliseconds(name, time)
+    if found in _DURATIONS_MS and not isinstance(time, datetime):
+        raise ValueError(
+            f"{name} is {found}, which was decades ago in Unix milliseconds; give a point in time"
+            " and not a duration, such as datetime.now(UTC) + timedelta(minutes=5)"
+        )
+    return found
+
+
+def any_milliseconds(name: str, time: object, bits: int = 63) -> int:
+    """Return the Unix milliseconds of a time in any era, below 2 to the `bits` either way."""
     if isinstance(time, datetime):
         if time.tzinfo is None:
             raise ValueError(

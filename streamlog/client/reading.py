@@ -24,7 +24,6 @@ from streamlog.client.arguments import (
     OFFSET_MAX,
     check_range,
     check_text,
-    milliseconds,
     partition_number,
     several,
     topic_name,
@@ -283,9 +282,8 @@ class Reading:
             return last
         if isinstance(place, int):
             return {pair: min(max(place, first[pair]), last[pair]) for pair in first}
-        if isinstance(place, timedelta):
-            time_ms = as_milliseconds(place, self._clock.wall_ms())
-        else:
-            time_ms = milliseconds("time", place)
-        found = await consumer.offsets_for_times(dict.fromkeys(first, time_ms))
+        assert isinstance(place, datetime | timedelta)
+        now_ms = self._clock.wall_ms()
+        time = as_milliseconds(place, now_ms) if isinstance(place, timedelta) else place
+        found = await consumer.offsets_for_times(dict.fromkeys(first, time))
         return {pair: min(at.offset, last[pair]) for pair, at in found.items()}

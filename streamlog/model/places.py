@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal
 
+from streamlog.model.time_units import check_unit
+
 OFFSET_MAX: Final = 2**63 - 1
 TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999."""
@@ -58,6 +60,8 @@ def read_place(field: str, text: str, now_ms: int, zoned: Zoned) -> Place:
         return Place(WORDS[text.lower()])
     if re.fullmatch(r"-?[0-9]{1,19}", text) and abs(int(text)) <= OFFSET_MAX:
         return Place("last" if text.startswith("-") else "offset", abs(int(text)))
+    if re.fullmatch(r"@[0-9]{1,19}", text):
+        check_unit(field, int(text[1:]))
     try:
         return Place("time", read_time(field, text, now_ms, zoned))
     except ValueError:

@@ -53,7 +53,7 @@ class DiaryConsumer(Consumer):
         return None if hold is None else hold.grant_epoch
 
     async def getmany(
-        self, *, max_records: int = 10_000, timeout_ms: float = 0
+        self, *, max_records: int = 10_000, timeout_ms: Any = 0
     ) -> dict[TopicPartition, list[ConsumerRecord]]:
         """As it is, written down."""
         taken = await super().getmany(max_records=max_records, timeout_ms=timeout_ms)

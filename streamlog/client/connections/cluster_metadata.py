@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from streamlog.client.arguments import check_range, texts, topic_name
+from streamlog.client.arguments import as_ms, check_range, texts, topic_name
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, Patience
 from streamlog.client.connections.connection import (
     LOG_SERVICE,
@@ -92,7 +92,7 @@ class TopicView:
 
 @dataclass(frozen=True, slots=True)
 class CallPolicy:
-    """How long the client tries. Milliseconds."""
+    """How long the client tries, in milliseconds. A timedelta is converted."""
 
     request_timeout_ms: float = 10_000
     """One call."""
@@ -106,6 +106,7 @@ class CallPolicy:
 
     def __post_init__(self) -> None:
         for name in ("request_timeout_ms", "total_timeout_ms", "unknown_topic_wait_ms"):
+            object.__setattr__(self, name, as_ms(getattr(self, name)))
             check_range(name, getattr(self, name), 0, math.inf)
 
 

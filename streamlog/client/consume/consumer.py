@@ -22,6 +22,8 @@ from typing import Final, NamedTuple, Self, TypeVar
 
 from streamlog.client.arguments import (
     OFFSET_MAX,
+    Milliseconds,
+    as_ms,
     check_functions,
     check_range,
     check_text,
@@ -120,16 +122,16 @@ class Consumer(GroupCalls):
         wait_for_topics: bool = False,
         instance_id: str = "",
         assignor: str = "",
-        session_timeout_ms: int = 0,
-        rebalance_timeout_ms: int = 0,
-        auto_commit_ms: int | None = 5_000,
+        session_timeout_ms: Milliseconds = 0,
+        rebalance_timeout_ms: Milliseconds = 0,
+        auto_commit_ms: Milliseconds | None = 5_000,
         on_assigned: OnPartitions | None = None,
         on_revoked: OnPartitions | None = None,
         on_lost: OnPartitions | None = None,
         prefetch_bytes: int = 16 * 1024 * 1024,
         response_bytes: int = 1024 * 1024,
         min_bytes: int = 0,
-        max_wait_ms: int = 500,
+        max_wait_ms: Milliseconds = 500,
         rack: str = "",
         no_position: Policy = "earliest",
         below_start: Policy = "error",
@@ -148,7 +150,7 @@ class Consumer(GroupCalls):
             response_bytes=whole_number("response_bytes", response_bytes, 1, 16 * 1024 * 1024),
             credit_bytes=whole_number("prefetch_bytes", prefetch_bytes, 64 * 1024, 1024**3),
             min_bytes=whole_number("min_bytes", min_bytes, 0, 64 * 1024 * 1024),
-            max_wait_ms=whole_number("max_wait_ms", max_wait_ms, 0, 60_000),
+            max_wait_ms=whole_number("max_wait_ms", as_ms(max_wait_ms), 0, 60_000),
             rack=rack,
         )
         check_functions(
@@ -164,9 +166,9 @@ class Consumer(GroupCalls):
                 subscription(topics, pattern),
                 instance_id,
                 assignor,
-                session_timeout_ms,
-                rebalance_timeout_ms,
-                auto_commit_ms,
+                as_ms(session_timeout_ms),  # type: ignore[arg-type]  # It refuses a fraction.
+                as_ms(rebalance_timeout_ms),  # type: ignore[arg-type]
+                as_ms(auto_commit_ms),  # type: ignore[arg-type]
                 on_assigned,
                 on_revoked,
                 on_lost,
@@ -247,7 +249,7 @@ class Consumer(GroupCalls):
 
     # Records.
 
-    async def getone(self, *, timeout_ms: float | None = None) -> ConsumerRecord | None:
+    async def getone(self, *, timeout_ms: Milliseconds | None = None) -> ConsumerRecord | None:
         """The next record; None when none came within the timeout (default: wait for ever).
 
         Raises WrongUse when it would wait for ever with nothing assigned, as all that read do.
@@ -266,7 +268,7 @@ class Consumer(GroupCalls):
         return await self._when_there(timeout_ms, self._source.one)
 
     async def getmany(
-        self, *, max_records: int = 10_000, timeout_ms: float = 0
+        self, *, max_records: int = 10_000, timeout_ms: Milliseconds = 0
     ) -> dict[TopicPartition, list[ConsumerRecord]]:
         """Up to `max_records` that are there, by partition; waits up to the timeout for some.
 
@@ -296,7 +298,7 @@ class Consumer(GroupCalls):
         return taken
 
     async def next_records(
-        self, *, timeout_ms: float | None = None
+        self, *, timeout_ms: Milliseconds | None = None
     ) -> Iterator[ConsumerRecord] | None:
         """The next records of one partition; None when none came within the timeout (default: wait
         for ever). What is not taken from the iterator before another call is handed out again."""
@@ -347,14 +349,17 @@ class Consumer(GroupCalls):
                 gate.handed_out(TopicPartition(state.topic, state.partition))
             yield stored
 
-    async def _next(self, timeout_ms: float | None, limit: int | None) -> ConsumerBatch | None:
+    async def _next(
+        self, timeout_ms: Milliseconds | None, limit: int | None
+    ) -> ConsumerBatch | None:
         """The next batch; None when none came within the timeout."""
         return await self._when_there(timeout_ms, partial(self._source.take, limit))
 
     async def _when_there(
-        self, timeout_ms: float | None, take: Callable[[], TakenT | None]
+        self, timeout_ms: Milliseconds | None, take: Callable[[], TakenT | None]
     ) -> TakenT | None:
         """What `take` takes, as soon as there is something; None after the timeout."""
+        timeout_ms = as_ms(timeout_ms)
         if timeout_ms is not None and not isinstance(timeout_ms, _NUMBERS):
             check_range("timeout_ms", timeout_ms, -inf, inf, none=True)
         await self._prepare()

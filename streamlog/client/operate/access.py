@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from streamlog.client.arguments import TimeMs, check_text, milliseconds, several, texts
+from streamlog.client.arguments import TimeMs, check_text, expiry_ms, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.operate.views import view
 from streamlog.client.security import checked_password
@@ -147,7 +147,7 @@ class AccessOperations:
         check_text(user=user, description=description)
         random = self._metadata.environment.random_bytes(API_KEY_RANDOM_BYTES)
         key, token = new_api_key(user, random)
-        until_ms = milliseconds("expires_at_ms", expires_at_ms)
+        until_ms = expiry_ms("expires_at_ms", expires_at_ms)
         key = replace(key, expires_at_ms=until_ms, description=description)
         change = await self.alter_access(put=[key], validate_only=validate_only)
         return NewApiKey(key.key_id, token, change)

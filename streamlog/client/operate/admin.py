@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Final, Self
 
@@ -351,7 +351,7 @@ class Admin(
         *,
         partitions: int = 0,
         replication_factor: int = 0,
-        config: Mapping[str, str | float] | None = None,
+        config: Mapping[str, str | float | timedelta] | None = None,
         validate_only: bool = False,
     ) -> TopicDescription:
         """Create a topic.
@@ -386,7 +386,7 @@ class Admin(
         self,
         name: str,
         *,
-        config: Mapping[str, str | float] | None = None,
+        config: Mapping[str, str | float | timedelta] | None = None,
         unset: Sequence[str] = (),
         validate_only: bool = False,
     ) -> dict[str, str]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from streamlog.client.arguments import check_functions, milliseconds, partition_number
+from streamlog.client.arguments import check_functions, expiry_ms, partition_number
 from streamlog.client.produce.accumulator import Accumulator
 from streamlog.client.produce.partition_queue import Batch, Delivery, PartitionQueue
 from streamlog.client.produce.record_encoder import (
@@ -58,7 +58,7 @@ class MarkedRecord:
         self._flags = DEDUPLICATE if self.record_id else 0
         marks = Record(record_id=self.record_id)
         if expires_at_ms is not None:
-            marks.expires_at_ms = milliseconds("expires_at_ms", expires_at_ms)
+            marks.expires_at_ms = expiry_ms("expires_at_ms", expires_at_ms)
             self._flags |= HAS_EXPIRY
         self._marks = marks.SerializeToString()
         self.size_bytes = len(self._encoded(0, 0))

@@ -27,6 +27,8 @@ from typing import Any, Final, Self
 from streamlog.client import compiled
 from streamlog.client.arguments import (
     OFFSET_MAX,
+    Milliseconds,
+    as_ms,
     check_functions,
     check_range,
     several,
@@ -70,6 +72,7 @@ from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
+from streamlog.model.time_units import FAR_FUTURE_MS, check_unit
 
 IN_FLIGHT_MAX: Final = 5
 """Batches of a partition that a leader remembers of a producer."""
@@ -120,16 +123,16 @@ class Producer:
         self,
         bootstrap: str | Sequence[str],
         *,
-        linger_ms: float = 5,
+        linger_ms: Milliseconds = 5,
         batch_bytes: int = 256 * 1024,
         compression: str = "zstd",
         level: int = 1,
         max_in_flight: int = IN_FLIGHT_MAX,
-        delivery_timeout_ms: float = 120_000,
-        request_timeout_ms: float = 10_000,
-        retry_backoff_ms: float = 20,
+        delivery_timeout_ms: Milliseconds = 120_000,
+        request_timeout_ms: Milliseconds = 10_000,
+        retry_backoff_ms: Milliseconds = 20,
         buffer_bytes: int = 64 * 1024 * 1024,
-        max_block_ms: float | None = None,
+        max_block_ms: Milliseconds | None = None,
         idempotence: bool = True,
         key_serializer: Serializer | None = None,
         value_serializer: Serializer | None = None,
@@ -140,6 +143,9 @@ class Producer:
         security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
+        linger_ms, retry_backoff_ms = as_ms(linger_ms), as_ms(retry_backoff_ms)
+        delivery_timeout_ms, max_block_ms = as_ms(delivery_timeout_ms), as_ms(max_block_ms)
+        request_timeout_ms = as_ms(request_timeout_ms)
         check_range("linger_ms", linger_ms, 0, 60_000)
         check_range("batch_bytes", batch_bytes, 1, 64 * 1024 * 1024)
         check_range("max_in_flight", max_in_flight, 1, IN_FLIGHT_MAX)
@@ -218,7 +224,7 @@ class Producer:
             self._metadata.on_change(self._on_metadata)
             self._sender.start()
 
-    async def close(self, timeout_ms: float | None = None) -> None:
+    async def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Send what is left, wait for the acknowledgements, and end.
 
         Args:
@@ -227,6 +233,7 @@ class Producer:
 
         Raises RecordsLost when records failed that no callback was told about.
         """
+        timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)
         if self._closed:
             return
@@ -303,6 +310,8 @@ class Producer:
         Cancelling the wait does not take the record back. Raises ClientError; BufferFull when
         there was no room within `max_block_ms`.
         """
+        if type(timestamp_ms) is int and timestamp_ms >= FAR_FUTURE_MS:
+            check_unit("timestamp_ms", timestamp_ms)
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
         writer = self._known(topic) or self._unloaded_topic(topic)
         if self._serializes:
@@ -350,6 +359,8 @@ class Producer:
 
         Raises BufferFull, a NotReady: nothing was taken; `await producer.room()` and send again.
         """
+        if type(timestamp_ms) is int and timestamp_ms >= FAR_FUTURE_MS:
+            check_unit("timestamp_ms", timestamp_ms)
         writer: TopicWriter | UnloadedTopic | None
         try:
             writer = self._writers.get(topic)

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Final
 
-from streamlog.client.arguments import milliseconds
+from streamlog.client.arguments import any_milliseconds
 from streamlog.model.errors import Reason
 from streamlog.model.record_set import HEADERS_MAX
 
@@ -66,7 +66,7 @@ def check_timestamp(timestamp: int | datetime) -> int:
     datetime. To be asked before a record joins a batch: a node refuses a batch as a whole, and the
     records of others with it.
     """
-    return milliseconds("timestamp_ms", timestamp, bits=TIMESTAMP_BITS)
+    return any_milliseconds("timestamp_ms", timestamp, bits=TIMESTAMP_BITS)
 
 
 def timestamp_field(delta_ms: int) -> bytes:

@@ -14,7 +14,8 @@ from jepsen_like.access.load import is_defect
 from jepsen_like.queues.checks import DELIVERIES_MIN, Event, Remains
 from streamlog.client import Client
 from streamlog.client.errors import ClientError, TopicExists
-from streamlog.client.queues.queue import POLL_MS, Received
+from streamlog.client.queues.prefetcher import POLL_MS
+from streamlog.client.queues.queue import Received
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.dead_letter import PREFIX
 

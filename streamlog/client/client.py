@@ -11,12 +11,13 @@ The classes that it makes may be made by themselves as well; then each has conne
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypeVar
 from weakref import WeakSet, proxy
 
-from streamlog.client.arguments import check_range, check_text
+from streamlog.client.arguments import Milliseconds, as_ms, check_range, check_text
 from streamlog.client.connections.cluster_metadata import (
     CallPolicy,
     ClusterMetadata,
@@ -29,8 +30,11 @@ from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
+from streamlog.client.produce.record_encoder import Headers
+from streamlog.client.queues.handlers import close_in_background
+from streamlog.client.queues.jobs import Jobs
 from streamlog.client.queues.message import Duration, Message
-from streamlog.client.queues.queue import Queue
+from streamlog.client.queues.queue import Queue, finish_runs, is_called_by_handler
 from streamlog.client.queues.request_reply import Requests, Server
 from streamlog.client.queues.schedule import ScheduleOperations
 from streamlog.client.reading import Place, Range, Reading, what_to_read
@@ -78,7 +82,9 @@ class Client(ScheduleOperations):
         self._clock = environment.clock
         self._made: WeakSet[Producer | Consumer | Admin | Queue] = WeakSet()
         self._requests = Requests(proxy(self), environment)
+        self._jobs = Jobs(self.settings)
         self._metadata: ClusterMetadata | None = None
+        self._closing = asyncio.Lock()
         self._closed = False
 
     def producer(self, **options: Any) -> Producer:
@@ -90,17 +96,37 @@ class Client(ScheduleOperations):
         return self._make(Consumer, options)
 
     def queue(self, name: str, **options: Any) -> Queue:
-        """A worker's end of the queue with this `name`; `options` as of `Queue`."""
-        return self._make(Queue, {"name": name, **options})
+        """Return the queue with this `name`, to send or receive. `options` are those of `Queue`."""
+        queue = self._make(Queue, {"name": name, **options})
+        self._share_sending(queue, options)
+        return queue
+
+    def _share_sending(self, queue: Queue, options: dict[str, Any]) -> None:
+        """Let a `queue` send through this client, unless its `options` change how it connects."""
+        if not options.keys() & self.settings.keys():
+            queue._jobs = self._jobs  # noqa: SLF001 - this is a part of the client
 
     async def request(
-        self, topic: str, value: bytes, *, key: bytes | None = None, timeout: Duration = 10
+        self,
+        topic: str,
+        value: bytes,
+        *,
+        key: bytes | None = None,
+        headers: Headers | None = None,
+        timeout: Duration = 10,
     ) -> ConsumerRecord:
-        """Send a `value` with a `key` to the servers of a `topic`, and return the first reply.
+        """Send a request to the servers of a topic, and return the first reply.
 
-        Raises RequestFailed when the handler raised, TimeoutError after `timeout` seconds, ClientError.
+        Args:
+            topic: The topic that the servers were started on.
+            value: The content of the request.
+            key: The key of the request.
+            headers: Names and values (bytes or None) for the handler, as pairs or a dict.
+            timeout: Seconds or a timedelta. The request expires after this time.
+
+        Raises RequestFailed if the handler raised, TimeoutError if no reply came, and ClientError.
         """
-        return await self._requests.one(topic, value, key, timeout)
+        return await self._requests.one(topic, value, key, headers, timeout)
 
     async def request_many(
         self,
@@ -108,13 +134,17 @@ class Client(ScheduleOperations):
         value: bytes,
         *,
         key: bytes | None = None,
+        headers: Headers | None = None,
         replies: int = 1_000,
         timeout: Duration = 10,
     ) -> list[ConsumerRecord]:
-        """Scatter-gather: as `request` with `topic`, `value` and `key`, but a reply of each queue that is
-        served, until there are so many `replies` or the `timeout` is over. A reply's key names its queue;
-        one whose handler raised has the header "streamlog.error"."""
-        return await self._requests.gather(topic, value, key, replies, timeout)
+        """Send a request, and return one reply from each queue that serves the topic.
+
+        `topic`, `value`, `key` and `headers` are those of `request`. The call returns when it has
+        the number of `replies`, or when the `timeout` is over. A reply's key names its queue. If the
+        handler raised, the reply has the header "streamlog.error".
+        """
+        return await self._requests.gather(topic, value, key, headers, replies, timeout)
 
     def serve(
         self,
@@ -191,15 +221,39 @@ class Client(ScheduleOperations):
         self._made.add(made)
         return made
 
-    async def close(self, timeout_ms: float | None = None) -> None:
-        """Close all that it made, producers last, and the connections.
+    def _queues(self) -> list[Queue]:
+        """Return the queues that this client has made and that are still in use."""
+        return [each for each in self._made if isinstance(each, Queue)]
+
+    async def close(self, timeout_ms: Milliseconds | None = None) -> None:
+        """Close everything that this client has made, and then the connections.
+
+        Queue workers and servers shut down first, so that their running handlers can still use the
+        client. Producers are closed last. A handler that calls this does not wait for it.
 
         Args:
-            timeout_ms: As of `Producer.close`.
+            timeout_ms: How long to wait for running handlers, and then for each producer, as
+                milliseconds or a timedelta. By default, handlers take as long as they need.
 
-        Raises the first error, RecordsLost say, when everything is closed.
+        Raises the first error, such as RecordsLost, after everything is closed.
         """
+        timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)
+        if is_called_by_handler(self._queues()):
+            for each in self._queues():
+                each.stop()
+            close_in_background(self.close(timeout_ms))
+            return
+        await self._close(timeout_ms, timeout_ms)
+
+    async def _close(self, handlers_ms: float | None, producers_ms: float | None) -> None:
+        try:
+            await finish_runs(self._queues(), handlers_ms)
+        finally:
+            async with self._closing:
+                await self._close_made(producers_ms)
+
+    async def _close_made(self, timeout_ms: float | None) -> None:
         self._closed = True
         await self._requests.close()
         errors: list[ClientError] = []
@@ -208,6 +262,7 @@ class Client(ScheduleOperations):
                 await (each.close(timeout_ms) if isinstance(each, Producer) else each.close())
             except ClientError as error:
                 errors.append(error)
+        await self._jobs.close()
         if self._metadata is not None:
             await self._metadata.connections.close()
         await self._channels.close()
@@ -219,7 +274,7 @@ class Client(ScheduleOperations):
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
-            await self.close(None if error is None else CLOSE_AFTER_ERROR_MS)
+            await self._close(None, None if error is None else CLOSE_AFTER_ERROR_MS)
         except ClientError as lost:
             if error is None:
                 raise

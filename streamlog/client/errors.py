@@ -199,6 +199,23 @@ class QueueExists(ClientError):
     """A queue of this name exists, with another definition."""
 
 
+class FinalError(Exception):
+    """Raise this in a queue's handler to make the message a dead letter without further attempts."""
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*args)
+
+
+class TimeLimitExceeded(BaseException):
+    """Is raised inside a plain handler that has run for longer than its `time_limit`.
+
+    It is not an Exception, so a handler's `except Exception` does not swallow it.
+    """
+
+    def __init__(self, message: str = "the handler ran for longer than its time limit") -> None:
+        super().__init__(message)
+
+
 class RequestFailed(ClientError):
     """The handler that served a request raised an error."""
 

@@ -21,8 +21,9 @@ import os
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError, Future, wait
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 from weakref import finalize
@@ -34,6 +35,7 @@ from streamlog.client.connections.process import (
     refuse_greenlets,
 )
 from streamlog.client.errors import ClientError, WrongUse, closed
+from streamlog.client.signals import WAKE_S, exit_on_sigterm
 
 THREAD_NAME: Final = "streamlog blocking clients"
 END_TIMEOUT_S: Final = 1.0
@@ -181,6 +183,7 @@ class LoopCalls:
         future = self._own(partial(asyncio.run_coroutine_threadsafe, work, self._loop))
         self._waiting[future] = None
         try:
+            _wait_for(future)
             return future.result()
         except CancelledError:
             self._raise_exit()
@@ -188,6 +191,43 @@ class LoopCalls:
         finally:
             del self._waiting[future]
             future.cancel()
+
+    def run_worker(self, work: Coroutine[Any, Any, None], stop: Callable[[], None]) -> None:
+        """Wait for a worker, and shut it down gracefully if the wait is interrupted.
+
+        Ctrl-C, SIGTERM, an exception from a signal handler and the end of the program all call
+        `stop` on the loop and wait for the work. Only a second interruption cancels it.
+        """
+        try:
+            self.check()
+        except BaseException:
+            work.close()
+            raise
+        woken: Future[None] = Future()
+        self._waiting[woken] = None
+        future = self._own(partial(asyncio.run_coroutine_threadsafe, _outcome(work), self._loop))
+
+        def finish() -> None:
+            if not future.done():
+                # One more turn of the loop lets the work begin before it is stopped.
+                self.call_soon(partial(self._loop.call_soon, stop))
+                _wait_for(future)
+
+        try:
+            with exit_on_sigterm():
+                future.add_done_callback(lambda _: woken.cancel())
+                atexit.register(finish)  # For a worker that runs in a daemon thread.
+                _wait_for(woken)
+        finally:
+            try:
+                finish()
+            finally:
+                atexit.unregister(finish)
+                del self._waiting[woken]
+                future.cancel()
+        self._raise_exit()
+        if (error := future.result()) is not None:
+            raise error
 
     def _own(self, schedule: Callable[[], ResultT]) -> ResultT:
         """What is begun so, callbacks of the application included, knows whose it is."""
@@ -213,15 +253,38 @@ class LoopCalls:
         """The loop's clock, from any thread."""
         return self._loop.time()
 
-    def call_soon(self, callback: Callable[[], None]) -> None:
+    def call_soon(self, callback: Callable[[], object]) -> None:
         """Call it in the loop's thread."""
         self._own(partial(self._loop.call_soon_threadsafe, callback))
+
+    def stop_soon(self, stop: Callable[[], None]) -> None:
+        """Stop a worker from any thread. Nothing is left to stop once the loop has ended."""
+        with suppress(RuntimeError):
+            self.call_soon(stop)
 
     def close(self) -> None:
         """The object needs the loop no more."""
         if not self.is_closed:
             self.is_closed = True
             SHARED.release(self)
+
+
+def _wait_for(future: Future[Any]) -> None:
+    """Wait until it is done or cancelled, and let signal handlers run meanwhile."""
+    while not future.done():
+        with suppress(TimeoutError, CancelledError):
+            future.exception(WAKE_S)
+
+
+async def _outcome(work: Awaitable[None]) -> BaseException | None:
+    """Return what the work raises, so that an exit does not pass through the shared loop."""
+    try:
+        await work
+    except (asyncio.CancelledError, GeneratorExit):
+        raise
+    except BaseException as error:
+        return error
+    return None
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:

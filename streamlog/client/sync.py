@@ -28,22 +28,23 @@ import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import replace
+from contextvars import Context
 from datetime import datetime
 from functools import partial, wraps
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Literal, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Literal, ParamSpec, Self, TypeVar
 from weakref import WeakSet
 
 from streamlog.client import client as aio_client
 from streamlog.client import reading as aio_reading
-from streamlog.client.arguments import check_functions, whole_number
+from streamlog.client.arguments import Milliseconds, as_ms, check_functions
 from streamlog.client.callbacks import call_plain
 from streamlog.client.consume import consumer as aio_consumer
 from streamlog.client.errors import ClientError, WrongUse
 from streamlog.client.groups import worker as aio_worker
 from streamlog.client.groups.options import MembershipView
 from streamlog.client.groups.worker import Key, Verdict
+from streamlog.client.handler_threads import HandlerThreads, thread_count
 from streamlog.client.operate import admin as aio_admin
 from streamlog.client.produce import handover
 from streamlog.client.produce import producer as aio_producer
@@ -51,9 +52,12 @@ from streamlog.client.produce.partition_queue import Delivery
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, reusable
 from streamlog.client.queues import queue as aio_queue
 from streamlog.client.queues import request_reply
-from streamlog.client.queues.message import Message
+from streamlog.client.queues.blocking_handlers import in_threads
+from streamlog.client.queues.handlers import FinalErrors, RunOptions
+from streamlog.client.queues.message import Duration, Message
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
+from streamlog.client.signals import exit_on_sigterm
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -65,10 +69,6 @@ CHUNK_RECORDS: Final = 1_000
 HANDOVER_RECORDS_MAX: Final = handover.HANDOVER_RECORDS_MAX
 EXIT_FLUSH_MS: Final = (EXIT_TIMEOUT_S - 0.5) * 1_000
 """How long a producer that nobody closed goes on sending when the program exits."""
-THREADS_MAX: Final = 1_000
-"""Of a worker."""
-EXITS: Final = object()
-"""In place of a handler's result."""
 GROUP_CALLBACKS: Final = ("on_assigned", "on_revoked", "on_lost")
 
 ParamsT = ParamSpec("ParamsT")
@@ -107,6 +107,8 @@ class _Blocking:
 
     def __init__(self) -> None:
         self._worker = LoopCalls(self._what)
+        self._closing = threading.RLock()
+        """Whoever closes an object that runs a worker often meets the end of its `with` block."""
 
     def __enter__(self) -> Self:
         self._worker.check()
@@ -121,15 +123,26 @@ class _Blocking:
             error.add_note(str(lost))
 
     def close(self) -> None:
-        """End the connections."""
-        self._close(None)
+        """End the connections. Running queue handlers finish first."""
+        if aio_queue.is_called_by_handler(self._queues()):
+            for each in self._queues():
+                self._worker.stop_soon(each.stop)
+            # Closing waits for the handlers, so this handler cannot wait for it.
+            threading.Thread(target=Context().run, args=(self.close,), daemon=False).start()
+        else:
+            self._close(None)
+
+    def _queues(self) -> list[aio_queue.Queue]:
+        """Return the queues whose workers must end before this object closes."""
+        return []
 
     def _close(self, timeout_ms: float | None) -> None:
-        if not self._worker.is_closed:
-            try:
-                self._worker.run(self._aio.close())
-            finally:
-                self._worker.close()
+        with self._closing:
+            if not self._worker.is_closed:
+                try:
+                    self._worker.run(self._aio.close())
+                finally:
+                    self._worker.close()
 
     def _make(self, make: Callable[[], ResultT]) -> ResultT:
         """Make the counterpart where it will be used. A refused argument leaves no thread
@@ -364,7 +377,7 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         super().__init__()
         self._aio = self._make(partial(aio_producer.Producer, *args, **kwargs))
         self._handover = handover.Handover(
-            self._aio, self._worker.call_soon, kwargs.get("max_block_ms")
+            self._aio, self._worker.call_soon, as_ms(kwargs.get("max_block_ms"))
         )
         self._worker.ends_by(self, partial(self._handover.close, EXIT_FLUSH_MS))
         self._worker.run(self._aio.start())
@@ -446,10 +459,10 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         """
         self._worker.run(self._handover.flush())
 
-    def close(self, timeout_ms: float | None = None) -> None:
+    def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Send what is left, wait for the acknowledgements, at most `timeout_ms`, and end. Raises
         RecordsLost."""
-        self._close(timeout_ms)
+        self._close(as_ms(timeout_ms))
 
     def _close(self, timeout_ms: float | None) -> None:
         if not self._worker.is_closed:
@@ -472,6 +485,7 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         self._worker.ends_by(self, self._aio.close)
         self.name = self._aio.name
 
+    send = _waits(aio_queue.Queue.send)
     ack = _waits(aio_queue.Queue.ack)
     nack = _waits(aio_queue.Queue.nack)
     reject = _waits(aio_queue.Queue.reject)
@@ -481,7 +495,10 @@ class Queue(_Blocking, aio=aio_queue.Queue):
     @_like(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
         """As the counterpart's."""
-        return list(map(self._own, self._worker.run(self._aio.receive(*args, **kwargs))))
+        messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))
+        for each in messages:
+            each.queue = self
+        return messages
 
     def __iter__(self) -> Iterator[Message[bool]]:
         """Messages one by one, for ever."""
@@ -493,29 +510,58 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         handler: Callable[[Message[bool]], object],
         *,
         concurrency: int = 16,
-        extend_ms: float = 3_600_000,
+        extend_ms: Milliseconds = 3_600_000,
+        time_limit: Duration | None = None,
+        final: FinalErrors = (),
+        on_stuck: Callable[[Message[bool]], object] | None = None,
     ) -> None:
-        """As the counterpart's, with `extend_ms`; the `handler` runs in `concurrency` threads. An
-        interrupt waits for the handlers that run, and settles nothing more."""
-        threads = _threads(handler, concurrency)
+        """Pass each message to a handler in a thread until the worker is stopped.
 
-        @wraps(handler)
-        async def handle(message: Message[Any]) -> None:
-            own = self._own(message)
-            try:
-                await _in_pool(self._worker, pool, handler, own)
-            finally:
-                message.is_settled = own.is_settled
+        A message is acknowledged when the handler returns, and retried when the handler raises,
+        unless the handler has settled it. Its lease is extended while the handler runs.
 
-        with ThreadPoolExecutor(threads, "streamlog queue") as pool:
-            self._worker.run(self._aio.run(handle, concurrency=threads, extend_ms=extend_ms))
+        `stop`, `close`, Ctrl-C, SIGTERM and an exit inside a handler all let the running handlers
+        finish, and release the other messages. A second Ctrl-C does not wait for the handlers, and
+        their messages come again when their leases end.
+
+        Args:
+            handler: A plain function that takes a `Message`.
+            concurrency: How many handlers run at a time, 1 to 1,000.
+            extend_ms: How long a lease is extended for at most, as milliseconds or a timedelta. A
+                longer `time_limit` overrides it.
+            time_limit: Seconds or a timedelta after which TimeLimitExceeded is raised inside the
+                handler, and its delivery counts as failed. A handler that is blocked outside Python
+                code gets the exception only when that call returns.
+            final: Exception classes that make a message a dead letter at once. FinalError always
+                does. A queue without a dead-letter topic retries the message instead.
+            on_stuck: Is called with the message if its handler still runs one second after the time
+                limit. It must not block, but may call `stop` so that the process can be replaced.
+
+        Raises:
+            ClientError: The queue cannot be read, or 100 handlers are stuck.
+            KeyboardInterrupt: The process got Ctrl-C.
+            SystemExit: A handler exited, or the process got SIGTERM (code 143).
+        """
+        check_functions(on_stuck=on_stuck)
+        options = RunOptions.checked(
+            thread_count(handler, concurrency), extend_ms, time_limit, final
+        )
+        with HandlerThreads("streamlog queue") as threads:
+            handle = in_threads(
+                threads, handler, queue=self, time_limit_s=options.time_limit_s, on_stuck=on_stuck
+            )
+            work = self._aio._run_with(handle, options, times_itself=True)  # noqa: SLF001 - its other half
+            self._worker.run_worker(work, self._aio.stop)
 
     def stop(self) -> None:
-        """End `run` as soon as the handlers that run now have returned; from any thread."""
-        self._worker.call_soon(self._aio.stop)
+        """Take no more messages, and end `run` when the running handlers have finished.
 
-    def _own(self, message: Message[Any]) -> Message[bool]:
-        return replace(message, queue=self)
+        Any thread may call this, and so may a signal handler.
+        """
+        self._worker.stop_soon(self._aio.stop)
+
+    def _queues(self) -> list[aio_queue.Queue]:
+        return [self._aio]
 
 
 class Reading:
@@ -603,8 +649,10 @@ class Client(_Blocking, aio=aio_client.Client):
         return self._own(Consumer, options)
 
     def queue(self, name: str, **options: Any) -> Queue:
-        """A worker's end of the queue with this `name`; `options` as of `Queue`."""
-        return self._own(Queue, {"name": name, **options})
+        """Return the queue with this `name`, to send or receive. `options` are those of `Queue`."""
+        queue = self._own(Queue, {"name": name, **options})
+        self._aio._share_sending(queue._aio, options)  # noqa: SLF001 - their other halves
+        return queue
 
     request = _waits(aio_client.Client.request)
     request_many = _waits(aio_client.Client.request_many)
@@ -619,22 +667,26 @@ class Client(_Blocking, aio=aio_client.Client):
         concurrency: int = 16,
     ) -> Iterator[Server]:
         """As the counterpart's, with `topic` and `queue`; the `handler` runs in `concurrency` threads."""
-        with ThreadPoolExecutor(_threads(handler, concurrency), "streamlog server") as pool:
-            handle = partial(_in_pool, self._worker, pool, handler)
+        concurrency = thread_count(handler, concurrency)
+        with HandlerThreads("streamlog server") as threads, exit_on_sigterm():
+            handle = in_threads(threads, handler)
             aio = self._aio.serve(topic, handle, queue=queue, concurrency=concurrency)
             self._worker.run(aio.__aenter__())
             try:
                 yield Server(aio, self._worker)
             except BaseException as error:
-                self._worker.run(aio.__aexit__(type(error), error, None))
+                if not self._worker.is_closed:
+                    self._worker.run(aio.__aexit__(type(error), error, None))
                 raise
-            self._worker.run(aio.__aexit__(None, None, None))
+            if not self._worker.is_closed:
+                self._worker.run(aio.__aexit__(None, None, None))
 
     def admin(self) -> Admin:
         """Administration."""
         return self._own(Admin, {})
 
     schedule = _waits(aio_client.Client.schedule)
+    try_schedule = _waits(aio_client.Client.try_schedule)
     list_scheduled = _waits(aio_client.Client.list_scheduled)
     cancel_scheduled = _waits(aio_client.Client.cancel_scheduled)
     reschedule = _waits(aio_client.Client.reschedule)
@@ -659,9 +711,22 @@ class Client(_Blocking, aio=aio_client.Client):
         self._calls_made.add(made._worker)  # noqa: SLF001
         return made
 
+    def _queues(self) -> list[aio_queue.Queue]:
+        own = [each._aio for each in list(self._made) if isinstance(each, Queue)]  # noqa: SLF001
+        return own + self._aio._queues()  # noqa: SLF001 - its other half, which has the servers
+
     def _close(self, timeout_ms: float | None) -> None:
-        if self._worker.is_closed:
-            return
+        with self._closing:
+            if self._worker.is_closed:
+                return
+            try:
+                # Running handlers may still need whatever else the client has made.
+                if queues := self._queues():
+                    self._worker.run(aio_queue.finish_runs(queues))
+            finally:
+                self._close_made(timeout_ms)
+
+    def _close_made(self, timeout_ms: float | None) -> None:
         errors: list[ClientError] = []
         for made in sorted(self._made, key=lambda each: isinstance(each, Producer)):
             try:
@@ -717,16 +782,15 @@ class Worker:
         key: Key | None = None,
         max_in_flight: int = 1_000,
         on_error: Literal["stop"] | OnError = "stop",
-        commit_ms: int = 1_000,
+        commit_ms: Milliseconds = 1_000,
         max_attempts: int | None = None,
         dead_letter_topic: str | None = None,
         producer: Producer | None = None,
     ) -> None:
-        concurrency = _threads(handler, concurrency)
+        concurrency = thread_count(handler, concurrency)
         check_functions(on_error=on_error if callable(on_error) else None)
         self._calls, aio = _parts_of("consumer", consumer)
-        self._pool: ThreadPoolExecutor | None = None
-        self._concurrency = concurrency
+        self._threads: HandlerThreads | None = None
         self._handler, self._on_error = handler, on_error
         self._aio = aio_worker.Worker(
             aio,
@@ -742,49 +806,25 @@ class Worker:
         )
 
     def run(self) -> None:
-        """As the counterpart's `run`. An interrupt waits for the handlers that run and commits
-        nothing more."""
-        if self._pool is not None:
+        """Work until `stop`, until the consumer is closed, or until a handler fails for good.
+
+        Ctrl-C, SIGTERM and an exit inside a handler also end the work. In every case the running
+        handlers finish and what is done is committed. A second Ctrl-C does not wait for them.
+        """
+        if self._threads is not None:
             raise WrongUse("a worker runs once; make another one")
-        with ThreadPoolExecutor(self._concurrency, "streamlog worker") as self._pool:
-            self._calls.run(self._aio.run())
+        with HandlerThreads("streamlog worker") as self._threads:
+            self._calls.run_worker(self._aio.run(), self._aio.stop)
 
     def stop(self) -> None:
         """End `run` as soon as the handlers that run now have returned; from any thread."""
-        self._calls.call_soon(self._aio.stop)
+        self._calls.stop_soon(self._aio.stop)
 
     async def _handle(self, record: ConsumerRecord) -> None:
-        await _in_pool(self._calls, self._pool, self._handler, record)
+        assert self._threads is not None
+        await self._threads.call(self._handler, record)
 
     async def _judge(self, record: ConsumerRecord, error: Exception) -> Verdict:
+        assert self._threads is not None
         assert callable(self._on_error)
-        return await _in_pool(self._calls, self._pool, self._on_error, record, error)
-
-
-def _threads(handler: object, concurrency: object) -> int:
-    """How many run the handler. Raises TypeError, ValueError."""
-    if not callable(handler):
-        raise TypeError(f"handler is {handler!r}; give a function")
-    check_functions(handler=handler)
-    return whole_number("concurrency", concurrency, 1, THREADS_MAX)
-
-
-async def _in_pool(
-    calls: LoopCalls,
-    pool: ThreadPoolExecutor | None,
-    function: Callable[..., ResultT],
-    *args: object,
-) -> ResultT:
-    """What is to end the program (`sys.exit`) ends `run`, as an interrupt does."""
-
-    def call() -> ResultT | object:
-        try:
-            return call_plain(function, *args)
-        except (SystemExit, KeyboardInterrupt) as error:
-            calls.exit_with(error)
-            return EXITS
-
-    result = await asyncio.get_running_loop().run_in_executor(pool, call)
-    if result is EXITS:
-        await asyncio.Event().wait()  # `run` is being cancelled, and this with it
-    return cast("ResultT", result)
+        return await self._threads.call(self._on_error, record, error)

@@ -22,11 +22,19 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Literal, Protocol, get_args, runtime_checkable
 
-from streamlog.client.arguments import check_functions, check_range, topic_name, whole_number
+from streamlog.client.arguments import (
+    Milliseconds,
+    as_ms,
+    check_functions,
+    check_range,
+    topic_name,
+    whole_number,
+)
 from streamlog.client.callbacks import own_error
 from streamlog.client.errors import ClientClosed, ClientError, WrongUse
 from streamlog.client.groups.member import Lease
@@ -36,6 +44,7 @@ from streamlog.client.groups.worker_lanes import KeyLanes
 from streamlog.client.groups.worker_progress import PartitionProgress, Taken
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord, TopicPartition
+from streamlog.client.signals import stop_on_signals
 from streamlog.client.tasks import Tasks
 
 CONCURRENCY_MAX: Final = 10_000
@@ -49,6 +58,8 @@ WAIT_MS: Final = 60_000.0
 """For records, at a time; without any it asks again."""
 FENCED_LOOK_MS: Final = 20.0
 """A worker whose consumer's session is not confirmed looks again so often."""
+CANCEL_S: Final = 3.0
+"""How long a cancelled run waits for its last commit."""
 ATTEMPTS_MAX: Final = 1_000
 DEAD_LETTER_ATTEMPTS: Final = 5
 """Before a record becomes a dead letter, unless the application says otherwise."""
@@ -164,13 +175,14 @@ class Worker:
         key: Key | None = None,
         max_in_flight: int = 1_000,
         on_error: Literal["stop"] | OnError = "stop",
-        commit_ms: int = 1_000,
+        commit_ms: Milliseconds = 1_000,
         max_attempts: int | None = None,
         dead_letter_topic: str | None = None,
         producer: Producer | None = None,
     ) -> None:
         concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
         max_in_flight = whole_number("max_in_flight", max_in_flight, 1, IN_FLIGHT_MAX)
+        commit_ms = as_ms(commit_ms)
         check_range("commit_ms", commit_ms, COMMIT_MS_MIN, COMMIT_MS_MAX)
         check_functions(key=key)
         if max_attempts is not None:
@@ -218,8 +230,9 @@ class Worker:
         """Work until `stop`, until the consumer is closed, or until a handler fails for good.
 
         In the end handlers that run are waited for, and what is done is committed. Records that
-        were taken and not handled are read again by whoever reads next, this consumer included. A
-        `run` that is cancelled cancels its handlers and commits nothing more.
+        were taken and not handled are read again by whoever reads next, this consumer included.
+        Ctrl-C, SIGTERM and an exit inside a handler end the work in the same way. Cancelling `run`
+        cancels the handlers, and commits what was done before.
 
         Raises what the handler raised; ClientError: what the consumer raised, also when the last
         commit failed; WrongUse when called twice.
@@ -227,6 +240,10 @@ class Worker:
         if self._started:
             raise WrongUse("a worker runs once; make another one")
         self._started = True
+        async with stop_on_signals(self.stop):
+            await self._run_with_dead_letters()
+
+    async def _run_with_dead_letters(self) -> None:
         if self._dead_letters is None:
             await self._run()
             return
@@ -247,6 +264,14 @@ class Worker:
             await reading.close()
             await self._until(lambda: self._active == 0)
             await self._finish()
+        except asyncio.CancelledError:
+            self.stop()
+            await reading.close()
+            await self._tasks.close()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CANCEL_S):
+                    await self._finish()
+            raise
         finally:
             self._ending = True
             await reading.close()
@@ -307,10 +332,7 @@ class Worker:
         except ClientClosed:
             self.stop()
         except BaseException as raised:
-            error = own_error(raised)
-            if error is None:
-                raise
-            self._fail(error)
+            self._fail_unless_cancelled(raised)
 
     def _take(self, pair: TopicPartition, records: Sequence[ConsumerRecord]) -> list[_Job]:
         share = self._shares.get(pair)
@@ -382,6 +404,8 @@ class Worker:
                     self._done(share, job.taken)
                 # A handler that never waits must not keep the loop from everybody else.
                 await asyncio.sleep(0)
+        except BaseException as raised:
+            self._fail_unless_cancelled(raised)
         finally:
             self._active -= 1
             self._changed.set()
@@ -518,6 +542,13 @@ class Worker:
         if self._failure is None:
             self._failure = error
         self.stop()
+
+    def _fail_unless_cancelled(self, raised: BaseException) -> None:
+        """Keep an exit inside the task, where it would end the event loop with all other handlers."""
+        error = own_error(raised)
+        if error is None and isinstance(raised, asyncio.CancelledError | GeneratorExit):
+            raise raised
+        self._fail(error or raised)
 
     async def _until(self, is_so: Callable[[], bool]) -> None:
         while not is_so():

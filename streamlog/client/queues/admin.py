@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Final
 
 from streamlog.client import arguments
 from streamlog.client.arguments import check_text, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.errors import TopicExists
+from streamlog.client.errors import QueueExists, QueueUnknown, TopicExists, TopicUnknown
 from streamlog.client.operate.views import view
 from streamlog.client.queues.bindings import Binding, from_message, to_message
 from streamlog.client.queues.calls import call_queues
+from streamlog.model.errors import Reason
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.admin_service_pb2 import CreateTopicRequest, CreateTopicResponse
 
@@ -104,40 +106,76 @@ class QueueOperations:
         *,
         topic: str | None = None,
         bindings: Iterable[Binding] = (),
-        settings: Mapping[str, str | float] | None = None,
+        settings: Mapping[str, str | float | timedelta] | None = None,
         labels: Mapping[str, str] | None = None,
         from_end: bool = False,
+        create_topic: bool = False,
+        partitions: int = 0,
     ) -> bool:
-        """Make a queue; False when it was there already, just so.
+        """Create a queue. Return False if it exists already with the same definition.
+
+        Without `topic` and `bindings`, the queue reads the topic of its own name, which is created
+        if it is missing.
 
         Args:
             name: 1 to 200 characters of [a-zA-Z0-9._-].
-            topic: All its records come into the queue.
+            topic: A topic whose records are all messages of the queue.
             bindings: Further topics, or parts of them.
-            settings: By name. Unless they have "dead.letter.topic" ("" for none), the topic NAME.dlq
-                is made for it, which keeps its records for ever.
-            labels: For the application.
-            from_end: Leave out the records that are there already.
+            settings: Values by name. Durations may be timedeltas. Unless "dead.letter.topic" is set
+                ("" for none), the topic NAME.dlq is created for it and keeps its records forever.
+            labels: Names and values for the application's own use.
+            from_end: Leave out the records that the topics already have.
+            create_topic: Create the topics of `topic` and `bindings` that are missing.
+            partitions: How many partitions a created topic gets. 0 is the cluster's default.
 
-        Raises QueueExists when it has another definition, TopicUnknown.
+        Raises QueueExists if the queue has another definition, and TopicUnknown.
         """
         check_text(name=name)
+        partitions = arguments.count("partitions", partitions)
         definition = _definition(topic, bindings, settings, labels)
         if not definition.bindings:
-            raise ValueError(f"queue {name!r} would read nothing; give a topic, or bindings")
+            definition.bindings.add(topic=name)
+            create_topic = True
+        if partitions and not create_topic:
+            raise ValueError(f"partitions is {partitions}, which needs create_topic=True")
         request = pb.CreateQueueRequest(queue=name, definition=definition, from_end=bool(from_end))
-        if DEAD_LETTER_TOPIC not in definition.settings:
+        has_own_dead_letters = DEAD_LETTER_TOPIC not in definition.settings
+        if has_own_dead_letters:
             request.definition.settings[DEAD_LETTER_TOPIC] = f"{name}.dlq"
+        if has_own_dead_letters or create_topic:
             request.validate_only = True  # A refusal must leave no topic behind.
-            if not (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created:
-                return False
-            await self._create_dead_letter_topic(f"{name}.dlq")
+            try:
+                if not (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created:
+                    return False
+            except TopicUnknown:
+                if not create_topic:
+                    raise
+                await self._create_topics_of(request, partitions)
+            if has_own_dead_letters:
+                await self._create_missing_topic(f"{name}.dlq", 1, {"retention.ms": "-1"})
             request.validate_only = False
         return (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created
 
-    async def _create_dead_letter_topic(self, name: str) -> None:
+    async def _create_topics_of(self, request: pb.CreateQueueRequest, partitions: int) -> None:
+        """Create the topics of a definition that the node has found valid in all other respects."""
+        topics = list(dict.fromkeys(each.topic for each in request.definition.bindings))
+        with suppress(QueueUnknown):
+            existing = await self.describe_queue(request.queue)
+            if {each.topic for each in existing.bindings} != set(topics):
+                why = f"queue {request.queue!r} exists already, and reads other topics"
+                reason = Reason.QUEUE_EXISTS
+                raise QueueExists(why, reason=reason.name, code=reason.value.code)
+        for validate_only in (True, False):
+            for each in topics:
+                await self._create_missing_topic(each, partitions, {}, validate_only=validate_only)
+
+    async def _create_missing_topic(
+        self, name: str, partitions: int, config: dict[str, str], *, validate_only: bool = False
+    ) -> None:
         method = "/streamlog.v1.AdminService/CreateTopic"
-        request = CreateTopicRequest(name=name, partition_count=1, config={"retention.ms": "-1"})
+        request = CreateTopicRequest(
+            name=name, partition_count=partitions, config=config, validate_only=validate_only
+        )
         with suppress(TopicExists):
             await self._metadata.call_any(method, request, CreateTopicResponse, idempotent=True)
 
@@ -145,7 +183,7 @@ class QueueOperations:
         self,
         name: str,
         *,
-        settings: Mapping[str, str | float] | None = None,
+        settings: Mapping[str, str | float | timedelta] | None = None,
         reset: Iterable[str] = (),
         bindings: Iterable[Binding] = (),
         labels: Mapping[str, str] | None = None,

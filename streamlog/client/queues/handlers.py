@@ -1,6 +1,10 @@
-"""Runs an application's handler on the messages of a queue.
+"""Runs an application's handler on the messages of a queue, and shuts down cleanly.
+
+Whatever stops a run, the steps are the same: take no new message, release those that no handler has
+begun, keep the leases of running handlers, and settle each message when its handler ends.
 
 Invariant: a message is acknowledged only after its handler has returned.
+Invariant: a shutdown never releases a message while its handler still runs.
 """
 
 from __future__ import annotations
@@ -8,74 +12,170 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine
+from contextvars import Context, ContextVar
+from dataclasses import dataclass
 from math import inf
-from typing import Final
+from typing import Any, Final, Protocol
 
-from streamlog.client.arguments import check_range, whole_number
+from streamlog.client.arguments import Milliseconds, as_ms, check_range, whole_number
 from streamlog.client.callbacks import log_failure, name_of, own_error
-from streamlog.client.errors import ClientError
-from streamlog.client.queues.message import Message
+from streamlog.client.errors import ClientError, FinalError, TimeLimitExceeded
+from streamlog.client.queues.message import (
+    Duration,
+    Message,
+    MessageSource,
+    duration_ms,
+    log_fields,
+    log_lost_lease,
+)
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 
 CONCURRENCY_MAX: Final = 10_000
 RETRY_S: Final = 1.0
+CANCEL_S: Final = 3.0
+"""How long a cancelled run waits for the cluster to confirm its last settlements."""
+TIME_LIMIT_MS_MAX: Final = 30 * 86_400_000
 
-_Received = Message[Awaitable[bool]]
+FinalErrors = type[Exception] | tuple[type[Exception], ...]
+
+HANDLING: Final[ContextVar[Handlers | None]] = ContextVar("streamlog.client.run", default=None)
+"""The run whose handler is the current code. Handler threads inherit it."""
+
 _LOG = logging.getLogger("streamlog.client")
+_CLOSING: Final[set[asyncio.Task[None]]] = set()
+
+
+class _Queue(MessageSource[Awaitable[bool]], Protocol):
+    async def receive(self, count: int, *, timeout_ms: float | None) -> list[Message[Any]]: ...
+
+
+class Abandoned(asyncio.CancelledError):
+    """The wait for a handler was cancelled, but the handler still runs in its thread."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunOptions:
+    """The checked arguments of `Queue.run`."""
+
+    concurrency: int
+    extend_s: float
+    time_limit_s: float | None
+    final: tuple[type[Exception], ...]
+
+    @classmethod
+    def checked(
+        cls, concurrency: int, extend_ms: Milliseconds, time_limit: Duration | None, final: object
+    ) -> RunOptions:
+        """Raises TypeError, ValueError."""
+        concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        extend_ms = as_ms(extend_ms)
+        check_range("extend_ms", extend_ms, 0, inf)
+        limit_ms = duration_ms("time_limit", time_limit, TIME_LIMIT_MS_MAX)
+        if limit_ms == 0:
+            raise ValueError(f"time_limit is {time_limit!r}; give seconds above 0, or None")
+        kinds: tuple[Any, ...] = tuple(final) if isinstance(final, tuple | list | set) else (final,)
+        if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
+            raise TypeError(f"final is {final!r}; give a subclass of Exception, or a tuple of them")
+        extend_s = max(extend_ms, limit_ms or 0) / 1_000
+        return cls(concurrency, extend_s, limit_ms and limit_ms / 1_000, (FinalError, *kinds))
+
+
+def close_in_background(close: Coroutine[Any, Any, None]) -> None:
+    """Close something for a handler. Closing waits for the handlers, so a handler cannot wait."""
+    task = asyncio.get_running_loop().create_task(close, context=Context())
+    _CLOSING.add(task)
+    task.add_done_callback(_CLOSING.discard)
 
 
 class Handlers:
-    """Of one `Queue.run`."""
+    """One run of a queue. A handler with `times_itself` enforces the time limit on its own."""
 
     def __init__(
         self,
-        receive: Callable[..., Awaitable[list[_Received]]],
-        handler: Callable[[_Received], Awaitable[object]],
-        concurrency: int,
-        extend_ms: float,
+        queue: _Queue,
+        handler: Callable[[Message[Any]], Awaitable[object]],
+        options: RunOptions,
+        *,
+        times_itself: bool = False,
     ) -> None:
         if not callable(handler):
             raise TypeError(f"handler is {handler!r}; give a function")
-        check_range("extend_ms", extend_ms, 0, inf)
-        self._receive, self._handler, self._extend_s = receive, handler, extend_ms / 1_000
-        self._free = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
-        self._freed = asyncio.Event()
+        self._queue, self._handler, self._options = queue, handler, options
+        self._timeout_s = None if times_itself else options.time_limit_s
+        self._free = options.concurrency
+        self._changed = asyncio.Event()
+        """Set when a handler or a task ends, or the run is stopped."""
         self._tasks: dict[asyncio.Task[None], None] = {}
+        self._in_handler: dict[asyncio.Task[Any], None] = {}
+        """The tasks whose handler runs now."""
         self._loop = asyncio.get_running_loop()
-        self._taking = self._loop.create_task(self._take())
-        self._defect: BaseException | None = None
+        self._taking: asyncio.Task[None] | None = None
+        self._is_stopping = self._is_cancelled = False
+        self._error: BaseException | None = None
+        self.ended = asyncio.Event()
 
-    async def run(self) -> None:
-        """Cancelled handlers leave their messages to the leases."""
+    async def run(self, give_back: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Work until `stop`. `give_back` releases what the queue has leased ahead."""
         try:
-            await asyncio.wait([self._taking])
-            while self._tasks:
-                await asyncio.wait(list(self._tasks))
+            if not self._is_stopping:
+                self._taking = self._start(self._take())
+                await asyncio.wait([self._taking])
+            self._start(give_back())
+            await self._until(lambda: not self._tasks)
+        except asyncio.CancelledError:
+            self.cancel()
+            await self._until(lambda: self._taking not in self._tasks)
+            self._start(give_back())
+            await self._until(lambda: not self._tasks)
+            raise
         finally:
-            for task in (tasks := [self._taking, *self._tasks]):
+            self._is_stopping = True
+            for task in self._tasks:
                 task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-        if error := self._defect or (
-            None if self._taking.cancelled() else self._taking.exception()
-        ):
-            raise error
+            self.ended.set()
+        if self._error is not None:
+            raise self._error
 
-    def stop(self) -> None:
-        """Take no more messages."""
-        self._taking.cancel()
+    def stop(self, error: BaseException | None = None) -> None:
+        """Take no more messages. The run raises the first `error` when its handlers have ended."""
+        self._is_stopping = True
+        self._error = self._error or error
+        if self._taking is not None:
+            self._taking.cancel()
+        self._changed.set()
+
+    def cancel(self) -> None:
+        """Stop, and cancel the running handlers. Their messages come again when they end."""
+        self.stop()
+        if not self._is_cancelled:
+            self._is_cancelled = True
+            for task in self._in_handler:
+                task.cancel()
+
+    async def _until(self, is_so: Callable[[], bool]) -> None:
+        """Wait for a condition. After `cancel`, the cluster gets only CANCEL_S to answer."""
+        give_up_at_s = None
+        while not is_so():
+            if give_up_at_s is None and self._is_cancelled and not self._in_handler:
+                give_up_at_s = self._loop.time() + CANCEL_S
+            self._changed.clear()
+            try:
+                async with asyncio.timeout_at(give_up_at_s):
+                    await self._changed.wait()
+            except TimeoutError:
+                return
 
     async def _take(self) -> None:
-        """A cluster that has answered once is waited for."""
+        """Receive messages for the free handlers. A cluster that answered once is waited for."""
         timeout_ms: int | None = 0
         while True:
             while not self._free:
-                self._freed.clear()
-                await self._freed.wait()
+                self._changed.clear()
+                await self._changed.wait()
             try:
                 count = min(self._free, RECEIVE_MESSAGES_MAX)
-                messages, timeout_ms = await self._receive(count, timeout_ms=timeout_ms), None
+                messages, timeout_ms = await self._queue.receive(count, timeout_ms=timeout_ms), None
             except ClientError as error:
                 if not error.retriable or timeout_ms is not None:
                     raise
@@ -86,55 +186,116 @@ class Handlers:
             for message in messages:
                 self._start(self._handle(message))
 
-    async def _handle(self, message: _Received) -> None:
-        extending: list[asyncio.Task[None]] = []
+    async def _handle(self, message: Message[Any]) -> None:
+        if self._is_stopping:
+            await self._settle(message, self._queue.release(message))
+            return
+        HANDLING.set(self)
+        task = asyncio.current_task()
+        assert task is not None
+        keeping: list[asyncio.Task[None]] = []
         # Most handlers are done before that, and cost no second task.
         timer = self._loop.call_at(
             message.leased_at_s + message.lease_ms / 3_000,
-            lambda: extending.append(self._start(self._extend(message))),
+            lambda: keeping.append(self._start(self._keep_lease(message))),
         )
+        self._in_handler[task] = None
         try:
             error = await self._failure_of(message)
         finally:
+            del self._in_handler[task]
             timer.cancel()
-            for each in extending:
+            for each in keeping:
                 each.cancel()
             self._free += 1
-            self._freed.set()
-        try:
-            if not message.is_settled:
-                await (message.ack() if error is None else message.nack(error=error))
-        except ClientError as failure:
-            _LOG.warning("queue_call_failed", extra={"error": str(failure)})
+            self._changed.set()
+        if not message.is_settled:
+            await self._conclude(message, error)
 
-    async def _failure_of(self, message: _Received) -> Exception | None:
+    async def _failure_of(self, message: Message[Any]) -> BaseException | None:
+        """Run the handler. Return what it raised, or None if it returned."""
+        timeout = asyncio.timeout(self._timeout_s)
         try:
             if inspect.isawaitable(work := self._handler(message)):
-                await work
+                async with timeout:
+                    await work
                 return None
+        except GeneratorExit:
+            raise
         except BaseException as raised:
-            if (error := own_error(raised)) is None:
-                raise
-            log_failure(self._handler)
-            return error
-        name = name_of(self._handler)
-        raise TypeError(f"the handler {name} is no `async def`; streamlog.client.sync takes such")
+            is_late = isinstance(raised, TimeoutError) and timeout.expired()
+            if is_late or isinstance(raised, TimeLimitExceeded):
+                log_failure(self._handler)
+                limit_s = self._options.time_limit_s
+                return TimeLimitExceeded(f"the handler ran for longer than {limit_s} s")
+            if (error := own_error(raised)) is not None:
+                log_failure(self._handler)
+                return error
+            if not isinstance(raised, asyncio.CancelledError):
+                self.stop(raised)
+            return raised
+        why = "is no `async def`; streamlog.client.sync takes such"
+        self.stop(error := TypeError(f"the handler {name_of(self._handler)} {why}"))
+        return error
 
-    async def _extend(self, message: _Received) -> None:
-        while not message.is_settled and self._loop.time() < message.leased_at_s + self._extend_s:
-            with suppress(ClientError):
-                if not await message.extend():
-                    return
-            await asyncio.sleep(message.lease_ms / 3_000)
+    async def _conclude(self, message: Message[Any], error: BaseException | None) -> None:
+        """Settle a message according to how its handler ended."""
+        queue = self._queue
+        if error is None:
+            await self._settle(message, queue.ack(message))
+        elif isinstance(error, Abandoned):
+            log_lost_lease(message, "the worker stopped without waiting for the handler")
+        elif isinstance(error, Exception | TimeLimitExceeded):
+            is_final = isinstance(error, self._options.final)
+            # A queue without a dead-letter topic refuses to reject, and keeps the message.
+            if not (is_final and await self._settle(message, queue.reject(message, error))):
+                await self._settle(message, queue.nack(message, error=error))
+        elif _is_request_to_stop(error):
+            await self._settle(message, queue.release(message))
+        else:
+            # The attempt counts, or one message could end or hold up workers forever.
+            await self._settle(message, queue.nack(message, delay=0, error=error))
 
-    def _start(self, work: Awaitable[None]) -> asyncio.Task[None]:
-        task = asyncio.ensure_future(work)
+    async def _settle(self, message: Message[Any], settling: Awaitable[bool]) -> bool:
+        """Return whether the cluster took the call."""
+        try:
+            await settling
+        except ClientError as failure:
+            _LOG.warning("queue_call_failed", extra={**log_fields(message), "error": str(failure)})
+            return False
+        return True
+
+    async def _keep_lease(self, message: Message[Any]) -> None:
+        """Extend the lease every third of its length, and log when it is lost."""
+        until_s, period_s = message.leased_at_s + self._options.extend_s, message.lease_ms / 3_000
+        while not message.is_settled:
+            why = "the handler ran for longer than extend_ms"
+            if self._loop.time() < until_s:
+                try:
+                    if not await self._queue.extend(message):
+                        return
+                except ClientError as error:
+                    why = f"it could not be extended: {error}"
+            ends_at_s = message.leased_at_s + message.lease_ms / 1_000
+            if self._loop.time() >= ends_at_s and not message.is_settled:
+                log_lost_lease(message, why)
+            await asyncio.sleep(period_s)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = self._loop.create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._ended)
         return task
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         del self._tasks[task]
+        self._changed.set()
         if not task.cancelled() and (error := task.exception()):
-            self._defect = self._defect or error
-            self.stop()
+            self.stop(error)
+
+
+def _is_request_to_stop(error: BaseException) -> bool:
+    """Whether the handler ended the worker without reporting a failure."""
+    if isinstance(error, SystemExit):
+        return not error.code
+    return isinstance(error, KeyboardInterrupt)

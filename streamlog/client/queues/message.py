@@ -1,10 +1,11 @@
-"""A record under a lease."""
+"""The message that a queue delivers to a worker, and the units of its durations."""
 
 from __future__ import annotations
 
+import logging
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from streamlog.client.arguments import check_range
 from streamlog.client.records import Headers
@@ -12,12 +13,17 @@ from streamlog.model.dead_letter import ERROR_CHARACTERS_MAX
 from streamlog.model.settings.queue import DURATION_MS_MAX
 
 Duration = float | timedelta
-"""A number counts seconds."""
+"""A number of seconds, or a timedelta."""
 Result = TypeVar("Result", covariant=True)
+
+ID_HEADER: Final = "streamlog.message_id"
+"""Holds the id of a message that `Queue.send` has delayed."""
+
+_LOG = logging.getLogger("streamlog.client")
 
 
 def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS_MAX) -> int | None:
-    """Raises TypeError, ValueError."""
+    """Convert a duration to milliseconds. Raises TypeError, ValueError."""
     if duration is None:
         return None
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
@@ -26,22 +32,35 @@ def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS
 
 
 def error_text(error: object) -> str:
-    """Short enough for a header."""
+    """Describe an error briefly enough for a header."""
     text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
     return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
 
 
-class _Source(Protocol[Result]):
+def position_id(topic: str, partition: int, offset: int) -> str:
+    """Return the id of the message that is stored at this position."""
+    return f"{topic}/{partition}/{offset}"
+
+
+class MessageSource(Protocol[Result]):
+    """The queue that a message came from: an asyncio or a blocking one."""
+
+    name: str
+
     def ack(self, messages: Any) -> Result: ...
-    def nack(self, messages: Any, *, delay: Duration | None, error: object) -> Result: ...
+    def nack(self, messages: Any, *, delay: Duration | None = ..., error: object) -> Result: ...
     def reject(self, messages: Any, error: object) -> Result: ...
     def release(self, messages: Any) -> Result: ...
-    def extend(self, messages: Any, duration: Duration | None) -> Result: ...
+    def extend(self, messages: Any, duration: Duration | None = ...) -> Result: ...
 
 
 @dataclass(slots=True, eq=False)
 class Message(Generic[Result]):
-    """Its methods are those of its `queue`: awaited, or blocking."""
+    """A record that a queue has leased to this worker.
+
+    Its methods are awaited if its `queue` is an asyncio one, and block otherwise. Each returns
+    False if the lease had already ended, so that another worker may get the message.
+    """
 
     topic: str
     partition: int
@@ -51,30 +70,63 @@ class Message(Generic[Result]):
     value: bytes | None
     headers: Headers
     deliveries: int
-    """This one included."""
+    """How often the message was delivered, including this time."""
     receipt: bytes = field(repr=False)
     lease_ms: int = field(repr=False)
     leased_at_s: float = field(repr=False)
-    """By the event loop's clock; the lease began no sooner."""
-    queue: _Source[Result] = field(repr=False)
+    """The earliest time at which the lease began or was extended, by the event loop's clock."""
+    queue: MessageSource[Result] = field(repr=False)
     is_settled: bool = field(default=False, repr=False)
+    is_last_delivery: bool = field(default=False, repr=False)
+    """Whether the message becomes a dead letter if this delivery fails."""
+    is_lease_watched: bool = field(default=True, repr=False)
+    """False once a settlement was sent or the loss of the lease was logged."""
+
+    @property
+    def id(self) -> str:
+        """The id that `Queue.send` returned. It is the same in every delivery and after a redrive.
+
+        It is "TOPIC/PARTITION/OFFSET", except for a message that `Queue.send` has delayed.
+        """
+        for name, value in self.headers:
+            if name == ID_HEADER and value:
+                return value.decode(errors="replace")
+        return position_id(self.topic, self.partition, self.offset)
 
     def ack(self) -> Result:
-        """It is done."""
+        """Acknowledge the message, so that it is not delivered again."""
         return self.queue.ack(self)
 
     def nack(self, *, delay: Duration | None = None, error: object = "") -> Result:
-        """It failed with an `error`, and comes again after a `delay`."""
+        """Report that the message failed with an `error`, and have it retried after a `delay`."""
         return self.queue.nack(self, delay=delay, error=error)
 
     def reject(self, error: object = "") -> Result:
-        """It becomes a dead letter that tells the `error`."""
+        """Make the message a dead letter that records the `error`."""
         return self.queue.reject(self, error)
 
     def release(self) -> Result:
-        """It was not begun."""
+        """Return the message to the queue without counting this delivery."""
         return self.queue.release(self)
 
     def extend(self, duration: Duration | None = None) -> Result:
-        """Its lease begins anew, for a `duration`."""
+        """Restart the lease for a `duration`, by default for as long as before."""
         return self.queue.extend(self, duration)
+
+
+def log_fields(message: Message[Any]) -> dict[str, object]:
+    """Return the values by which a log event names a message."""
+    return {
+        "queue": message.queue.name,
+        "topic": message.topic,
+        "partition": message.partition,
+        "offset": message.offset,
+        "deliveries": message.deliveries,
+    }
+
+
+def log_lost_lease(message: Message[Any], reason: str) -> None:
+    """Log, once for each delivery, that another worker may now get the message."""
+    if message.is_lease_watched:
+        message.is_lease_watched = False
+        _LOG.warning("queue_lease_lost", extra={**log_fields(message), "reason": reason})

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, Protocol, Self
 
 from streamlog.client.arguments import check_text, topic_name, whole_number
-from streamlog.client.callbacks import log_failure
+from streamlog.client.callbacks import ON_EXIT, log_failure
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import (
     ClientError,
@@ -28,8 +28,9 @@ from streamlog.client.errors import (
 )
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import Producer
-from streamlog.client.produce.record_encoder import BYTES_LIKE
+from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
 from streamlog.client.queues.handlers import CONCURRENCY_MAX
+from streamlog.client.queues.jobs import header_pairs
 from streamlog.client.queues.message import Duration, Message, duration_ms, error_text
 from streamlog.client.queues.queue import Queue
 from streamlog.client.records import ConsumerRecord
@@ -68,12 +69,20 @@ class Requests:
         self._waiting: dict[bytes | None, _Waiting] = {}
 
     async def gather(
-        self, topic: str, value: bytes, key: bytes | None, count: int, timeout: Duration
+        self,
+        topic: str,
+        value: bytes,
+        key: bytes | None,
+        headers: Headers | None,
+        count: int,
+        timeout: Duration,
     ) -> list[ConsumerRecord]:
         """The replies that came in time. Raises ClientError; TimeoutError if it could not be sent."""
         for name, part in (("value", value), ("key", key)):
             if part is not None and not isinstance(part, BYTES_LIKE):
                 raise TypeError(f"the {name} is of type {type(part).__name__}; give bytes")
+        # A server may pass on the headers of the request that it handles, with that one's id.
+        own_headers = header_pairs(headers, without={CORRELATION_ID})
         waiting = _Waiting(whole_number("replies", count, 1, REPLIES_MAX))
         if not (timeout_ms := duration_ms("timeout", timeout)):
             raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")
@@ -89,7 +98,7 @@ class Requests:
                     topic,
                     value,
                     key=key,
-                    headers={CORRELATION_ID: id_},
+                    headers=[*own_headers, (CORRELATION_ID, id_)],
                     expires_at_ms=expires_at_ms,
                 )
                 await _unless_ended(reader, waiting.complete)
@@ -102,10 +111,15 @@ class Requests:
         return list(waiting.replies.values())
 
     async def one(
-        self, topic: str, value: bytes, key: bytes | None, timeout: Duration
+        self,
+        topic: str,
+        value: bytes,
+        key: bytes | None,
+        headers: Headers | None,
+        timeout: Duration,
     ) -> ConsumerRecord:
         """The first reply. Raises as `gather`, and RequestFailed."""
-        for reply in await self.gather(topic, value, key, 1, timeout):
+        for reply in await self.gather(topic, value, key, headers, 1, timeout):
             if error := dict(reply.headers).get(ERROR):
                 raise RequestFailed(
                     f"the server of {topic} raised {error.decode(errors='replace')}"
@@ -182,24 +196,32 @@ class Server:
         await self._make_what_is_missing()
         self._producer = await self._stack.enter_async_context(self._client.producer(linger_ms=0))
         self._queue = await self._stack.enter_async_context(self._client.queue(self._name))
-        work = self._queue.run(self._answer, concurrency=self._concurrency)
-        self._running = asyncio.ensure_future(work)
-        await asyncio.sleep(0)  # Now it can be stopped.
+        self._running = asyncio.ensure_future(self._serve())
+        await asyncio.sleep(0)  # Now closing the client stops it.
         return self
 
+    async def _serve(self) -> None:
+        try:
+            await self._queue.run(self._answer, concurrency=self._concurrency)
+        except (SystemExit, KeyboardInterrupt) as error:
+            if (on_exit := ON_EXIT.get()) is None:
+                raise
+            on_exit(error)  # A blocking client raises it in the thread that waits.
+
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        """Requests that were begun are answered first; after an error, other servers get them."""
+        """Answer the requests that were begun, unless the block was cancelled."""
         assert self._running is not None
         async with self._stack:
+            self._queue.stop()
+            if isinstance(error, asyncio.CancelledError):
+                self._running.cancel()
             if error is None:
-                self._queue.stop()
                 await self._running
             else:
-                self._running.cancel()
                 await asyncio.gather(self._running, return_exceptions=True)
 
     async def wait(self) -> None:
-        """For ever; raises what ends the server, such as a right that was revoked."""
+        """Wait until the server ends, and raise what ended it, such as a revoked permission."""
         if self._running is None:
             raise WrongUse("the server does not run; enter it first, by `with` or `async with`")
         await asyncio.shield(self._running)

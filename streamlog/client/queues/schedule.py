@@ -5,7 +5,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 
-from streamlog.client.arguments import TimeMs, check_text, milliseconds, topic_name, whole_number
+from streamlog.client.arguments import (
+    TimeMs,
+    any_milliseconds,
+    check_text,
+    topic_name,
+    whole_number,
+)
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.produce import record_encoder
 from streamlog.client.queues.calls import call_queues
@@ -69,23 +75,40 @@ class ScheduleOperations(ABC):
         `topic`, `value`, `key` and `headers` are as of `Producer.send`. It is due after a `delay`
         (seconds or a timedelta), or `at` a datetime with a time zone or Unix milliseconds.
         With a `message_id` of your own (up to 128 bytes), the same call again does nothing, until
-        five minutes after the record was produced.
+        five minutes after the record was produced. Use `try_schedule` to learn whether it did.
 
         Raises TypeError, ValueError, ClientError.
         """
         if message_id is None:
             message_id = self._cluster().environment.random_bytes(16).hex()
-        check_text(message_id=message_id)
-        request = pb.ScheduleRequest(
-            topic=topic_name(topic),
-            id=message_id,
-            key=_bytes("key", key),
-            value=_bytes("value", value),
-            headers=Record.FromString(record_encoder.headers_fields(headers or ())).headers,
-            due=_due(delay, at),
-        )
+        request = schedule_request(topic, value, key, headers, delay, at, message_id)
         await call_queues(self._cluster(), request, pb.ScheduleResponse)
         return message_id
+
+    async def try_schedule(
+        self,
+        topic: str,
+        value: bytes | None,
+        *,
+        message_id: str,
+        key: bytes | None = None,
+        headers: record_encoder.Headers | None = None,
+        delay: Duration | None = None,
+        at: TimeMs | None = None,
+    ) -> bool:
+        """Schedule a record as `schedule` does, and return whether this call added it.
+
+        `topic`, `value`, `message_id`, `key`, `headers`, `delay` and `at` are those of `schedule`.
+
+        Returns:
+            False if the same request had been made before, so that nothing was added. That includes
+            an earlier attempt of this call whose answer was lost.
+
+        Raises:
+            ClientError: Its reason is SCHEDULE_ID_IN_USE if the id belongs to a different message.
+        """
+        request = schedule_request(topic, value, key, headers, delay, at, message_id)
+        return (await call_queues(self._cluster(), request, pb.ScheduleResponse)).created
 
     async def list_scheduled(
         self, topic: str, *, limit: int = PAGE_MESSAGES, page_token: str = ""
@@ -124,15 +147,38 @@ class ScheduleOperations(ABC):
         return answer.state == pb.SCHEDULE_STATE_PENDING
 
 
+def schedule_request(
+    topic: str,
+    value: bytes | None,
+    key: bytes | None,
+    headers: record_encoder.Headers | None,
+    delay: Duration | None,
+    at: TimeMs | None,
+    message_id: str,
+) -> pb.ScheduleRequest:
+    """Check the arguments of `schedule`, and return its request. Raises TypeError, ValueError."""
+    check_text(message_id=message_id)
+    return pb.ScheduleRequest(
+        topic=topic_name(topic),
+        id=message_id,
+        key=checked_bytes("key", key),
+        value=checked_bytes("value", value),
+        headers=Record.FromString(record_encoder.headers_fields(headers or ())).headers,
+        due=_due(delay, at),
+    )
+
+
 def _due(delay: Duration | None, at: TimeMs | None) -> pb.DueTime:
     if (delay is None) == (at is None):
         raise ValueError(f"delay is {delay!r} and at is {at!r}; give one of them")
     if at is None:
         return pb.DueTime(delay_ms=duration_ms("delay", delay, DELAY_MS_MAX))
-    return pb.DueTime(at_ms=milliseconds("at", at))
+    # The node refuses a time in the wrong unit, by its own clock.
+    return pb.DueTime(at_ms=any_milliseconds("at", at))
 
 
-def _bytes(name: str, data: bytes | None) -> bytes | None:
+def checked_bytes(name: str, data: bytes | None) -> bytes | None:
+    """Return a key or a value as bytes. Raises TypeError."""
     if not isinstance(data, record_encoder.BYTES_LIKE | None):
         raise TypeError(f"the {name} is of type {type(data).__name__}; give bytes or None")
     return None if data is None else bytes(data)

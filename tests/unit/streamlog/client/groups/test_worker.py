@@ -500,3 +500,29 @@ async def test_a_handler_may_be_a_plain_function() -> None:
     async with working(Worker(source, lambda each: handled.append(each.offset), commit_ms=10)):
         await until(lambda: source.committed.get(P0) == 2)
     assert sorted(handled) == [0, 1]
+
+
+async def test_what_was_done_is_committed_when_the_run_is_cancelled() -> None:
+    source, handling = FakeGroupSource(), Handling()
+    source.put(record(0, 0), record(0, 1))
+    task = asyncio.ensure_future(Worker(source, handling, commit_ms=60_000).run())
+    await until(lambda: len(handling.running) == 2)
+    handling.end(0, 0)
+    await until(lambda: handling.done)
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert source.committed == {P0: 1}
+
+
+async def test_an_exit_inside_a_handler_lets_the_others_finish() -> None:
+    async def handle(each: ConsumerRecord) -> None:
+        if each.offset == 1:
+            raise SystemExit(7)
+        await asyncio.sleep(0.01)
+
+    source = FakeGroupSource()
+    source.put(record(0, 0), record(0, 1))
+    with pytest.raises(SystemExit):
+        await Worker(source, handle).run()
+    assert source.committed == {P0: 1}

@@ -1,0 +1,144 @@
+"""Runs the plain handlers of blocking workers in threads.
+
+The standard library's pool does not fit. It takes no work once the main thread has ended, it keeps
+the program alive for a handler that hangs, and it cannot interrupt one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from queue import SimpleQueue
+from typing import Any, Final, Self, TypeVar
+
+from streamlog.client.arguments import check_functions, whole_number
+from streamlog.client.callbacks import call_plain
+from streamlog.client.errors import TimeLimitExceeded
+
+THREADS_MAX: Final = 1_000
+"""The most handlers that one blocking worker runs at a time."""
+INTERRUPT_GRACE_S: Final = 1.0
+"""How long a handler may take to end after it was interrupted for its time limit."""
+
+ResultT = TypeVar("ResultT")
+
+
+def thread_count(handler: object, concurrency: object) -> int:
+    """Check the arguments of a blocking worker. Raises TypeError, ValueError."""
+    if not callable(handler):
+        raise TypeError(f"handler is {handler!r}; give a function")
+    check_functions(handler=handler)
+    return whole_number("concurrency", concurrency, 1, THREADS_MAX)
+
+
+class Call:
+    """One call of a function of the application, as the event loop sees it."""
+
+    def __init__(self, function: Callable[..., object], args: tuple[object, ...]) -> None:
+        self._function, self._args, self._context = function, args, copy_context()
+        self._loop = asyncio.get_running_loop()
+        self._ended = asyncio.Event()
+        self._lock = threading.Lock()
+        self._thread_id = 0
+        """The thread that is inside the function, or 0."""
+        self._result: Any = None
+        self._error: BaseException | None = None
+        self.was_interrupted = False
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the function has returned or raised."""
+        return self._ended.is_set()
+
+    async def result(self, time_limit_s: float | None = None) -> Any:
+        """Return what the function returns, or raise what it raises.
+
+        After the time limit the function is interrupted, and this raises TimeLimitExceeded even if
+        it does not end. Cancelling this wait does not affect the function.
+        """
+        if not await self._ends_within(time_limit_s):
+            self._interrupt()
+            if not await self._ends_within(INTERRUPT_GRACE_S):
+                raise TimeLimitExceeded
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+    async def _ends_within(self, timeout_s: float | None) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._ended.wait()
+        return self.has_ended
+
+    def _interrupt(self) -> None:
+        """Raise TimeLimitExceeded in the thread as soon as it runs Python code."""
+        with self._lock:
+            if self._thread_id:
+                self.was_interrupted = True
+                ctypes.pythonapi.PyThreadState_SetAsyncExc(
+                    ctypes.c_ulong(self._thread_id), ctypes.py_object(TimeLimitExceeded)
+                )
+
+    def run(self) -> None:
+        """Call the function in this thread."""
+        try:
+            try:
+                self._thread_id = threading.get_ident()
+                self._result = self._context.run(call_plain, self._function, *self._args)
+            finally:
+                self._leave()
+        except BaseException as error:
+            self._error = error
+
+    def _leave(self) -> None:
+        with self._lock:
+            self._thread_id = 0
+
+    def report(self) -> None:
+        """Wake whoever waits for the result."""
+        with suppress(RuntimeError):  # The event loop has ended, so nobody waits.
+            self._loop.call_soon_threadsafe(self._ended.set)
+
+
+class HandlerThreads:
+    """Daemon threads that start when they are needed. The worker bounds the calls at a time."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._calls: SimpleQueue[Call | None] = SimpleQueue()
+        self._idle = threading.Semaphore(0)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        """Let each thread end when it is idle, without waiting for it."""
+        self._calls.put(None)
+
+    def start(self, function: Callable[..., object], *args: object) -> Call:
+        """Begin a call. Only the event loop may do this."""
+        call = Call(function, args)
+        if not self._idle.acquire(blocking=False):
+            threading.Thread(target=self._work, name=self._name, daemon=True).start()
+        self._calls.put(call)
+        return call
+
+    async def call(self, function: Callable[..., ResultT], *args: object) -> ResultT:
+        """Return what the function returns in a thread, or raise what it raises."""
+        result: ResultT = await self.start(function, *args).result()
+        return result
+
+    def _work(self) -> None:
+        while (call := self._calls.get()) is not None:
+            call.run()
+            if call.was_interrupted:  # The interruption must never reach another handler.
+                call.report()
+                return
+            self._idle.release()
+            call.report()
+            del call  # An idle thread must not keep a message, or its queue, alive.
+        self._calls.put(None)

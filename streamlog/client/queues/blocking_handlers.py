@@ -1,0 +1,58 @@
+"""Adapts the plain handler of a blocking queue to `Handlers`, which awaits its handler."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Final
+
+from streamlog.client.callbacks import notify
+from streamlog.client.errors import ClientError, TimeLimitExceeded
+from streamlog.client.handler_threads import Call, HandlerThreads
+from streamlog.client.queues.handlers import HANDLING, Abandoned
+from streamlog.client.queues.message import Message, log_fields
+
+STUCK_MAX: Final = 100
+"""A run ends when this many of its handlers are stuck at once: each one keeps a thread."""
+
+_LOG = logging.getLogger("streamlog.client")
+
+
+def in_threads(
+    threads: HandlerThreads,
+    handler: Callable[[Message[Any]], object],
+    *,
+    queue: Any = None,
+    time_limit_s: float | None = None,
+    on_stuck: Callable[[Message[Any]], object] | None = None,
+) -> Callable[[Message[Any]], Any]:
+    """Return a coroutine function that calls the handler in a thread.
+
+    Messages are given the blocking `queue`, so that their methods block too.
+    """
+    stuck: list[Call] = []
+
+    @wraps(handler)
+    async def handle(message: Message[Any]) -> object:
+        message.queue = queue or message.queue
+        call = threads.start(handler, message)
+        try:
+            return await call.result(time_limit_s)
+        except asyncio.CancelledError:
+            if call.has_ended:
+                raise
+            raise Abandoned from None
+        except TimeLimitExceeded:
+            if not call.has_ended:
+                _LOG.error("queue_handler_stuck", extra={**log_fields(message)})
+                stuck[:] = [each for each in (*stuck, call) if not each.has_ended]
+                if on_stuck is not None:
+                    notify(on_stuck, message)
+                if len(stuck) >= STUCK_MAX and (run := HANDLING.get()) is not None:
+                    why = f"{len(stuck)} handlers are stuck past their time limit"
+                    run.stop(ClientError(f"{why}; give the calls that they make a timeout"))
+            raise
+
+    return handle

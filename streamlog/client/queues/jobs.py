@@ -1,0 +1,176 @@
+"""Sends messages to a queue by its name: finds its topic, and produces or schedules the record."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from math import inf
+from typing import Any, Final
+
+from streamlog.client.arguments import TimeMs, topic_name, whole_number
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.errors import ClientError, PermissionDenied, closed, copy_of
+from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
+from streamlog.client.produce.record_encoder import Headers, headers_fields
+from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.message import ID_HEADER, Duration, duration_ms, position_id
+from streamlog.client.queues.schedule import checked_bytes, schedule_request
+from streamlog.model import record_filter
+from streamlog.model.schedule import DELAY_MS_MAX
+from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
+from streamlog.v1 import queue_service_pb2 as pb
+from streamlog.v1.record_pb2 import Record
+from streamlog.v1.schedule_service_pb2 import ScheduleResponse
+
+DEFINITION_AGE_S: Final = 10.0
+"""How long a queue's definition is used before it is read again."""
+DEFINITIONS_MAX: Final = 1_000
+
+
+class Jobs:
+    """The sending side of queues. All queues of one `Client` share it, and so share a producer."""
+
+    def __init__(self, settings: dict[str, Any]) -> None:
+        self._settings = settings
+        self._metadata: ClusterMetadata | None = None
+        self._producer: Producer | None = None
+        self._definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
+        """By queue: when it was read, and the definition. None: the user may not describe it."""
+        self._describing: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
+        """The calls that read definitions now. Concurrent sends share one."""
+        self._is_closed = False
+
+    async def send(
+        self,
+        queue: str,
+        value: bytes | None,
+        *,
+        key: bytes | None,
+        headers: Headers | None,
+        delay: Duration | None,
+        at: TimeMs | None,
+        priority: int | None,
+        topic: str | None,
+    ) -> str:
+        """Do what `Queue.send` describes."""
+        value, key = checked_bytes("value", value), checked_bytes("key", key)
+        if priority is not None:
+            priority = whole_number("priority", priority, 0, PRIORITIES - 1)
+        # The headers may come from another message, with that one's id.
+        own = {ID_HEADER} if priority is None else {ID_HEADER, PRIORITY_HEADER}
+        pairs = header_pairs(headers, without=own)
+        if priority is not None:
+            pairs.append((PRIORITY_HEADER, b"%d" % priority))
+        is_later = bool(duration_ms("delay", delay, DELAY_MS_MAX)) or at is not None
+        record = Record(key=key, headers=[{"name": name, "value": data} for name, data in pairs])
+        topic = await self._topic(
+            queue, None if topic is None else topic_name(topic), record, priority
+        )
+        metadata = self._cluster()
+        if not is_later:
+            self._producer = self._producer or Producer(**self._settings, linger_ms=0)
+            place = await self._producer.send(topic, value, key=key, headers=pairs)
+            return position_id(topic, place.partition, place.offset)
+        # Its offset is not known before it is due, so it carries its id.
+        id_ = metadata.environment.random_bytes(16).hex()
+        pairs.append((ID_HEADER, id_.encode()))
+        request = schedule_request(topic, value, key, pairs, delay, at, id_)
+        await call_queues(metadata, request, ScheduleResponse)
+        return id_
+
+    async def close(self) -> None:
+        """End the connections. Every `send` has reported its own outcome."""
+        self._is_closed = True
+        if tasks := list(self._describing.values()):
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        if self._producer is not None:
+            await self._producer.close(CLOSE_AFTER_ERROR_MS)
+        if self._metadata is not None:
+            await self._metadata.connections.close()
+
+    def _cluster(self) -> ClusterMetadata:
+        if self._is_closed:
+            raise closed("queue")
+        self._metadata = self._metadata or ClusterMetadata(**self._settings)
+        return self._metadata
+
+    async def _topic(
+        self, queue: str, topic: str | None, record: Record, priority: int | None
+    ) -> str:
+        """Return the topic through which the record reaches the queue."""
+        read_at_s, definition = self._definitions.get(queue, (-inf, None))
+        if asyncio.get_running_loop().time() - read_at_s < DEFINITION_AGE_S:
+            with suppress(ValueError):  # The queue may have been altered since.
+                return _route(queue, definition, topic, record, priority)
+        if queue not in self._describing:
+            self._describing[queue] = asyncio.ensure_future(self._describe(queue))
+        await asyncio.wait([describing := self._describing[queue]])
+        if describing.cancelled():
+            raise closed("queue")
+        if isinstance(found := describing.result(), PermissionDenied) and topic is not None:
+            return topic
+        if isinstance(found, ClientError):
+            raise copy_of(found)
+        return _route(queue, found, topic, record, priority)
+
+    async def _describe(self, queue: str) -> pb.QueueDefinition | ClientError:
+        """Read a queue's definition, and remember it."""
+        if len(self._definitions) >= DEFINITIONS_MAX:
+            self._definitions.clear()
+        now_s, request = asyncio.get_running_loop().time, pb.DescribeQueueRequest(queue=queue)
+        try:
+            answer = await call_queues(self._cluster(), request, pb.DescribeQueueResponse)
+        except ClientError as error:
+            if isinstance(error, PermissionDenied):
+                self._definitions[queue] = now_s(), None
+            return error
+        finally:
+            del self._describing[queue]
+        self._definitions[queue] = now_s(), answer.queue.definition
+        return answer.queue.definition
+
+
+def header_pairs(given: Headers | None, without: set[str]) -> list[tuple[str, bytes | None]]:
+    """Check headers and return them as pairs, `without` some names. Raises TypeError, ValueError."""
+    return [
+        (each.name, each.value if each.HasField("value") else None)
+        for each in Record.FromString(headers_fields(given or ())).headers
+        if each.name not in without
+    ]
+
+
+def _route(
+    queue: str,
+    definition: pb.QueueDefinition | None,
+    topic: str | None,
+    record: Record,
+    priority: int | None,
+) -> str:
+    """Return the topic. Raises ValueError if the queue would not treat the record as asked."""
+    if definition is None:
+        if topic is None:
+            raise ValueError(f"the topic of queue {queue!r} is not known; name it with topic=")
+        return topic
+    levels = int(definition.settings.get("priority.levels", 1))
+    if priority is not None and priority >= levels:
+        raise ValueError(
+            f"priority is {priority}, but queue {queue!r} has priority.levels={levels}, so the"
+            f" highest is {levels - 1}; set priority.levels to {priority + 1} or more"
+        )
+    topics = sorted({each.topic for each in definition.bindings})
+    if topic is None and len(topics) == 1:
+        topic = topics[0]
+    if topic is None or topic not in topics:
+        raise ValueError(
+            f"topic is {topic!r}, but queue {queue!r} reads {', '.join(topics)};"
+            " name one of them with topic="
+        )
+    filters = (each.filter for each in definition.bindings if each.topic == topic)
+    if not any(record_filter.passes(each, record) for each in filters):
+        raise ValueError(
+            f"queue {queue!r} would never deliver this message: its key and headers match none of"
+            f" the queue's filters for topic {topic!r}"
+        )
+    return topic

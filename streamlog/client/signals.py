@@ -1,0 +1,143 @@
+"""Turns Ctrl-C and SIGTERM into a graceful shutdown of the workers that run in the main thread.
+
+A signal is only taken over while a worker runs, and only if the application has no handler of its
+own for it. The first signal gives both back, so a second one has its usual, immediate effect.
+
+SIGTERM ends as SystemExit and not by its default action, so that `with` blocks still close their
+clients: a producer may hold records of handlers whose messages are already acknowledged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from types import FrameType
+from typing import Any, Final
+
+EXIT_TERMINATED: Final = 128 + signal.SIGTERM
+"""The exit code that shells report for a process that SIGTERM ended."""
+WAKE_S: Final = 0.25
+"""How often a waiting main thread wakes. Python runs signal handlers only there, but does not wake
+it when the kernel has delivered the signal to another thread."""
+
+Handler = Callable[[int, FrameType | None], None]
+
+_REPLACED: Final[dict[int, tuple[Handler, Any]]] = {}
+"""For each signal that was taken over: this module's handler, and the one that it replaced."""
+
+
+def _take_over(number: int, handler: Handler) -> bool:
+    """Install the handler unless the application handles the signal. Return whether it was."""
+    if threading.current_thread() is not threading.main_thread():
+        return False
+    current = signal.getsignal(number)
+    owner = getattr(getattr(current, "func", None), "__self__", None)
+    is_default = current in (signal.SIG_DFL, signal.default_int_handler)
+    if not (is_default or isinstance(owner, asyncio.Runner)):
+        return False
+    _REPLACED[number] = handler, current
+    signal.signal(number, handler)
+    return True
+
+
+def _give_back() -> None:
+    """Restore the previous handlers, except where the application has set one since."""
+    while _REPLACED:
+        number, (ours, previous) = _REPLACED.popitem()
+        if signal.getsignal(number) == ours:
+            signal.signal(number, previous)
+
+
+os.register_at_fork(after_in_child=_give_back)  # A child has none of its parent's workers.
+
+
+@contextmanager
+def exit_on_sigterm() -> Iterator[None]:
+    """Make SIGTERM raise SystemExit in the block, as Ctrl-C raises KeyboardInterrupt."""
+
+    def terminate(number: int, frame: FrameType | None) -> None:
+        _give_back()
+        raise SystemExit(EXIT_TERMINATED)
+
+    was_taken = _take_over(signal.SIGTERM, terminate)
+    try:
+        yield
+    finally:
+        if was_taken:
+            _give_back()
+
+
+class _LoopWorkers:
+    """The workers of the main thread's event loop. A signal takes effect after all have ended."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._stops: list[Callable[[], None]] = []
+        self._all_ended = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self.received: int | None = None
+
+    def _wake(self) -> None:
+        self._timer = self._loop.call_later(WAKE_S, self._wake)
+
+    def add(self, stop: Callable[[], None]) -> None:
+        if self.received is not None:
+            stop()
+        elif not self._stops:
+            self._wake()
+            for number in (signal.SIGINT, signal.SIGTERM):
+                _take_over(number, self._on_signal)
+        self._stops.append(stop)
+
+    def remove(self, stop: Callable[[], None]) -> None:
+        self._stops.remove(stop)
+        if not self._stops:
+            _give_back()
+            if self._timer is not None:
+                self._timer.cancel()
+            del _WORKERS[self._loop]
+            self._all_ended.set()
+
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        _give_back()
+        self.received = number
+        for stop in self._stops:
+            self._loop.call_soon_threadsafe(stop)
+
+    async def pass_signal_on(self) -> None:
+        """Let the signal have its effect. Only the first worker that gets here does so."""
+        await self._all_ended.wait()
+        number, self.received = self.received, None
+        if number == signal.SIGTERM:
+            raise SystemExit(EXIT_TERMINATED)
+        if number is not None:
+            signal.raise_signal(number)
+        await asyncio.sleep(0)  # asyncio.run answers Ctrl-C by cancelling the main task.
+
+
+_WORKERS: Final[dict[asyncio.AbstractEventLoop, _LoopWorkers]] = {}
+
+
+@asynccontextmanager
+async def stop_on_signals(stop: Callable[[], None]) -> AsyncIterator[None]:
+    """Call `stop` on Ctrl-C or SIGTERM, and delay the signal's effect until the block has ended.
+
+    This does nothing outside the main thread, or on an event loop without signals (a simulator).
+    """
+    loop = asyncio.get_running_loop()
+    has_signals = type(loop).add_signal_handler is not asyncio.AbstractEventLoop.add_signal_handler
+    if not has_signals or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    workers = _WORKERS.setdefault(loop, _LoopWorkers(loop))
+    workers.add(stop)
+    try:
+        yield
+    finally:
+        workers.remove(stop)
+    if workers.received is not None:
+        await workers.pass_signal_on()

@@ -132,3 +132,11 @@ def test_dead_letters_are_shown_chosen_and_resolved(desk):
     desk.refuses(f"dlq show @ {id_}", "has no dead letter")
     assert desk("dlq redrive @ --rate 50 -y").startswith("redrove 2 ")
     assert desk("receive @ -n 9 -f %k") == "ac"
+
+
+def test_create_makes_the_topic_too(desk):
+    assert desk.json("create @.own --partitions 2")["created"]
+    assert len(desk.client.admin().describe_topic(f"{desk.name}.own").partitions) == 2
+    desk.refuses("create @ -t @.new", "@.new")
+    desk.refuses("create @ -t @.new --partitions 2", "add --create-topic")
+    assert desk.json("create @ -t @.new --create-topic")["created"]

@@ -27,6 +27,9 @@ def test_messages_are_added_listed_moved_and_cancelled(kafka_node, monkeypatch):
         client.admin().create_topic(topic, partitions=1)
         assert "nothing is scheduled" in typed("list")
         assert [typed("add v -k k -H h=1 --delay 90d --id a") for _ in range(2)] == ["a"] * 2
+        again = ["schedule", "add", topic, "v", "-kk", "-Hh=1", "--delay=90d", "--id=a"]
+        done = CliRunner().invoke(application, [*again, "-b", kafka_node.bootstrap])
+        assert "nothing was added" in done.stderr
         other = client.schedule(topic, None, key=b"\x1b", delay=timedelta(days=1))
         listed = json.loads(typed("list -o json"))["messages"]
         assert [(each["id"], each["value"]) for each in listed] == [(other, None), ("a", "v")]

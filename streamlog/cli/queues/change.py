@@ -9,7 +9,7 @@ import typer
 from streamlog.cli.completion import QueueName, complete_topics
 from streamlog.cli.confirm import confirm
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
-from streamlog.cli.options import DryRun, Yes
+from streamlog.cli.options import PARTITIONS_MAX, DryRun, Yes, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.queues.describe import definition_of, definition_text
 from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
@@ -51,7 +51,7 @@ async def create(
     queue: Annotated[
         str, typer.Argument(metavar="QUEUE", help="1 to 200 characters of [a-zA-Z0-9._-].")
     ],
-    topics: Annotated[list[str], _TOPIC],
+    topics: Annotated[list[str] | None, _TOPIC] = None,
     key: Key = None,
     all_of: AllOf = None,
     any_of: AnyOf = None,
@@ -59,9 +59,23 @@ async def create(
     settings: Settings = None,
     labels: Labels = None,
     from_end: FromEnd = False,
+    create_topic: Annotated[
+        bool, typer.Option("--create-topic", help="Create the topics of --topic that are missing.")
+    ] = False,
+    partitions: Annotated[
+        int | None,
+        number_option(
+            "--partitions",
+            "-p",
+            high=PARTITIONS_MAX,
+            meaning="How many partitions a created topic gets. Default: the cluster's.",
+        ),
+    ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Create a queue on one topic or several.
+
+    Without --topic, the queue reads the topic of its own name, which is created if it is missing.
 
     Each message goes to one worker, and comes again when it fails. After its last delivery it goes
     to the topic QUEUE.dlq, which is made for that; --set dead.letter.topic= names another, or none.
@@ -71,9 +85,18 @@ async def create(
 
     wanted = filter_of(key, all_of, any_of, none_of)
     config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
-    bindings = [Binding(each, **wanted) for each in dict.fromkeys(topics)]
+    create_topic = create_topic or not topics
+    if partitions and not create_topic:
+        raise CommandFailed("--partitions is for a new topic; add --create-topic", EXIT_USAGE)
+    bindings = [Binding(each, **wanted) for each in dict.fromkeys(topics or [queue])]
     created = await admin.create_queue(
-        queue, bindings=bindings, settings=config, labels=named, from_end=from_end
+        queue,
+        bindings=bindings,
+        settings=config,
+        labels=named,
+        from_end=from_end,
+        create_topic=create_topic,
+        partitions=partitions or 0,
     )
     text = f"created {queue}" if created else f"{queue} exists already, with this definition"
     say(text, {"queue": queue, "created": created}, output)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from streamlog.cli.command import Command, Group
 from streamlog.cli.queues import change, dead_letters, describe
 from streamlog.cli.queues.receive import receive
+from streamlog.cli.queues.work import work
 
 QUEUE = Group(
     "queue",
@@ -12,6 +13,7 @@ QUEUE = Group(
     Command(
         "create",
         change.create,
+        "streamlog queue create mails",
         "streamlog queue create orders.work --topic orders",
         "streamlog queue create billing -t orders -t returns --set order=key --set lease.ms=2m",
         "streamlog queue create large -t orders --key 'eu.#' --header 'amount~=1000..' --from-end",
@@ -41,6 +43,12 @@ QUEUE = Group(
         receive,
         "streamlog queue receive orders.work -n 10 -o json",
         "streamlog queue receive orders.work --then ack --timeout 60",
+    ),
+    Command(
+        "work",
+        work,
+        "streamlog queue work shop.mails:send",
+        "streamlog queue work shop.pictures:resize -q pictures --processes 4 --time-limit 5m",
     ),
     Group(
         "dlq",

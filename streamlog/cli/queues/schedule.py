@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -67,10 +68,14 @@ def add(
     options = _due(delay, at) | {
         "key": None if key is None else os.fsencode(key),
         "headers": [parse_header(text) for text in header or []],
-        "message_id": message_id,
     }
-    id_ = _ask(target, lambda client: client.schedule(topic, os.fsencode(value), **options))
+    data, id_ = os.fsencode(value), secrets.token_hex(16) if message_id is None else message_id
+    is_new = _ask(
+        target, lambda client: client.try_schedule(topic, data, message_id=id_, **options)
+    )
     say(id_, {"topic": topic, "id": id_}, output)
+    if message_id is not None and not is_new:
+        echo(f"note: {id_!r} was scheduled before, so nothing was added", err=True)
 
 
 def list_scheduled(

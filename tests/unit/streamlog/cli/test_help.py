@@ -31,7 +31,14 @@ def leaves(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str
 COMMANDS = dict(leaves(APPLICATION))
 
 GROUPS = [name for name, each in APPLICATION.commands.items() if hasattr(each, "commands")]
-RUN_UNTIL_STOPPED = {("server",), ("dev",), ("console",), ("outbox",), ("gateway", "sqs")}
+RUN_UNTIL_STOPPED = {
+    ("server",),
+    ("dev",),
+    ("console",),
+    ("outbox",),
+    ("gateway", "sqs"),
+    ("queue", "work"),
+}
 DESTROY = {
     ("topic", "delete"),
     ("topic", "trim"),

@@ -1,0 +1,173 @@
+"""One child process of `streamlog queue work`: imports the handler, and runs it on the queue."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import os
+import signal
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from multiprocessing.connection import Connection
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any, Final
+
+from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.target import Target
+
+READY: Final = "ready"
+"""A child reports this when it has imported the handler."""
+REPLACE: Final = "replace"
+"""A child reports this when it stops although the command goes on."""
+STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries", "reason", "error")
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """What each process is to do."""
+
+    target: Target
+    queue: str
+    handler: str
+    concurrency: int
+    time_limit_s: float | None
+    final: tuple[str, ...]
+
+
+def run_worker_process(assignment: Assignment, parent: Connection) -> None:
+    """Work until a signal comes or the parent is gone. A failure is reported to the parent."""
+    from streamlog.client import ClientError
+
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # Nothing is leased yet, so it can simply end.
+    threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+    try:
+        # The first two entries are the standard library, which a user's queue.py must not hide.
+        sys.path.insert(2, str(Path.cwd()))
+        worker = _Worker(assignment, parent)
+        _show_logs()
+        worker.run()
+    except (CommandFailed, ClientError) as error:
+        failure = error if isinstance(error, CommandFailed) else CommandFailed(str(error))
+        _report(parent, (failure.message, failure.exit_code))
+        sys.exit(failure.exit_code)
+
+
+def _end_with(parent: Connection) -> None:
+    """Shut down gracefully if the parent is killed. It never writes, so this waits for its end."""
+    with suppress(EOFError, OSError):
+        parent.recv()
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
+def _report(parent: Connection, report: object) -> None:
+    with suppress(OSError):
+        parent.send(report)
+
+
+class _Worker:
+    """The handler with its queue. Raises CommandFailed if a name cannot be imported."""
+
+    def __init__(self, assignment: Assignment, parent: Connection) -> None:
+        self._assignment, self._parent = assignment, parent
+        self._handler = _imported(assignment.handler)
+        if not callable(self._handler):
+            kind = type(self._handler).__name__
+            raise CommandFailed(f"{assignment.handler} is a {kind}, not a function", EXIT_USAGE)
+        self._options: dict[str, Any] = {
+            "concurrency": assignment.concurrency,
+            "time_limit": assignment.time_limit_s,
+            "final": tuple(map(_exception_class, assignment.final)),
+        }
+
+    def run(self) -> None:
+        """Work with the client that suits the handler."""
+        from streamlog.client.sync import Queue
+
+        handler = self._handler
+        if any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__))):
+            asyncio.run(self._run_async())
+            return
+        with Queue(name=self._assignment.queue, **self._assignment.target.connection()) as queue:
+            retire = self._stop_on_signals(queue.stop)
+            queue.run(handler, on_stuck=retire, **self._options)
+
+    async def _run_async(self) -> None:
+        from streamlog.client import Queue
+
+        loop, connection = asyncio.get_running_loop(), self._assignment.target.connection()
+
+        def stop() -> None:
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(queue.stop)
+
+        async with Queue(name=self._assignment.queue, **connection) as queue:
+            self._stop_on_signals(stop)
+            await queue.run(self._handler, **self._options)
+
+    def _stop_on_signals(self, stop: Callable[[], None]) -> Callable[..., None]:
+        """Stop gracefully on any number of signals: a terminal and the parent both send one."""
+        pid = os.getpid()
+
+        def retire(*_: object) -> None:
+            _report(self._parent, REPLACE)
+            stop()
+
+        def on_signal(number: int, frame: object) -> None:
+            if os.getpid() == pid:
+                retire()
+            else:  # A handler has forked this process.
+                signal.signal(number, signal.SIG_DFL)
+                signal.raise_signal(number)
+
+        for number in STOP_SIGNALS:
+            signal.signal(number, on_signal)
+        _report(self._parent, READY)
+        return retire
+
+
+def _imported(name: str) -> Any:
+    module, _, attribute = name.partition(":")
+    try:
+        found = resolve_name(f"{module}:")
+    except Exception as error:
+        if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
+            why = f"there is no module {module!r} in {Path.cwd()} or on PYTHONPATH"
+            raise CommandFailed(why, EXIT_USAGE) from None
+        traceback.print_exc()
+        raise CommandFailed(f"importing {module} raised {type(error).__name__}: {error}") from None
+    try:
+        return resolve_name(name)
+    except (AttributeError, ValueError):
+        where = getattr(found, "__file__", None) or "built in"
+        raise CommandFailed(f"{module} ({where}) has no {attribute!r}", EXIT_USAGE) from None
+
+
+def _exception_class(name: str) -> type[Exception]:
+    module, _, attribute = name.rpartition(":" if ":" in name else ".")
+    found = _imported(f"{module or 'builtins'}:{attribute}")
+    if not (isinstance(found, type) and issubclass(found, Exception)):
+        raise CommandFailed(f"--final {name} is not a subclass of Exception", EXIT_USAGE)
+    return found
+
+
+class _WithFields(logging.Formatter):
+    """Adds the values of the client's log events, which Python's own format leaves out."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
+        fields = vars(record)
+        shown = (f"{name}={fields[name]!r}" for name in LOGGED_FIELDS if name in fields)
+        return " ".join([super().formatMessage(record), *shown])
+
+
+def _show_logs() -> None:
+    """Log to standard error, unless the handler's module has configured logging."""
+    output = logging.StreamHandler()
+    output.setFormatter(_WithFields("%(asctime)s [%(process)d] %(levelname)s %(message)s"))
+    logging.basicConfig(level=logging.INFO, handlers=[output])

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -113,10 +114,27 @@ class _LoopWorkers:
         await self._all_ended.wait()
         number, self.received = self.received, None
         if number == signal.SIGTERM:
-            raise SystemExit(EXIT_TERMINATED)
-        if number is not None:
+            _terminate()
+        elif number is not None:
             signal.raise_signal(number)
         await asyncio.sleep(0)  # asyncio.run answers Ctrl-C by cancelling the main task.
+
+
+def _terminate() -> None:
+    """Exit after the main task has unwound. An exit in another task would end the loop under it."""
+    main = next(filter(_is_main_task, asyncio.all_tasks()), None)
+    if main is None or main is asyncio.current_task():
+        raise SystemExit(EXIT_TERMINATED)
+    main.add_done_callback(lambda _: sys.exit(EXIT_TERMINATED))
+    main.cancel()
+
+
+def _is_main_task(task: asyncio.Task[Any]) -> bool:
+    """Return whether the loop runs until this task is done, which only its callbacks show."""
+    return any(
+        getattr(callback, "__module__", "") in ("asyncio.base_events", "uvloop.loop")
+        for callback, _ in getattr(task, "_callbacks", None) or ()
+    )
 
 
 _WORKERS: Final[dict[asyncio.AbstractEventLoop, _LoopWorkers]] = {}

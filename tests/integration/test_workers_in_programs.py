@@ -65,6 +65,12 @@ PROGRAMS = {
                 await client.queue(T).run(awaited, concurrency=1)
         asyncio.run(main())
     """,
+    "asyncio tasks": """
+        async def main():
+            async with aio.Client(A) as client:
+                await asyncio.gather(client.queue(T).run(awaited), client.queue(T).run(awaited))
+        asyncio.run(main())
+    """,
     "blocking server": """
         with sync.Client(A) as client, client.serve(T, plain, queue=T, concurrency=1) as server:
             server.wait()
@@ -201,6 +207,7 @@ def test_an_exit_in_a_server_lets_it_answer_the_other_requests(shop, name):
     until(lambda: len(shop.events("begun")) >= 2, "both handlers ran")
     shop.finish_handlers()
     assert process.wait(PATIENCE_S) == 7
+    assert "Traceback" not in shop.log()
     assert len(list(shop.client.read(f"{shop.name}.replies"))) == shop.totals().acknowledged == 1
 
 

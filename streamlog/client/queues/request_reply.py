@@ -190,23 +190,28 @@ class Server:
         self._name = queue or f"{topic}.servers"
         self._concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
         self._running: asyncio.Task[None] | None = None
+        self._exit: BaseException | None = None
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
         await self._make_what_is_missing()
         self._producer = await self._stack.enter_async_context(self._client.producer(linger_ms=0))
         self._queue = await self._stack.enter_async_context(self._client.queue(self._name))
-        self._running = asyncio.ensure_future(self._serve())
+        self._running = asyncio.ensure_future(self._serve(asyncio.current_task()))
         await asyncio.sleep(0)  # Now closing the client stops it.
         return self
 
-    async def _serve(self) -> None:
+    async def _serve(self, owner: asyncio.Task[Any] | None) -> None:
         try:
             await self._queue.run(self._answer, concurrency=self._concurrency)
         except (SystemExit, KeyboardInterrupt) as error:
-            if (on_exit := ON_EXIT.get()) is None:
+            if (on_exit := ON_EXIT.get()) is not None:
+                on_exit(error)  # A blocking client raises it in the thread that waits.
+            elif owner is None or owner.done():
                 raise
-            on_exit(error)  # A blocking client raises it in the thread that waits.
+            else:  # Raising it in this task would end the event loop before the owner cleans up.
+                self._exit = error
+                owner.cancel()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Answer the requests that were begun, unless the block was cancelled."""
@@ -215,10 +220,14 @@ class Server:
             self._queue.stop()
             if isinstance(error, asyncio.CancelledError):
                 self._running.cancel()
-            if error is None:
-                await self._running
-            else:
-                await asyncio.gather(self._running, return_exceptions=True)
+            try:
+                if error is None:
+                    await self._running
+                else:
+                    await asyncio.gather(self._running, return_exceptions=True)
+            finally:
+                if self._exit is not None:
+                    raise self._exit from None
 
     async def wait(self) -> None:
         """Wait until the server ends, and raise what ended it, such as a revoked permission."""

@@ -1,4 +1,4 @@
-"""Whatever stops a worker, on a node in virtual time. Signals are in tests/integration."""
+"""Whatever stops a worker, on a node in virtual time. Signals are in tests/queues."""
 
 import asyncio
 

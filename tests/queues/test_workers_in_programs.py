@@ -1,4 +1,5 @@
 """Workers in real processes: signals, handlers in threads, and `streamlog queue work`."""
+# ruff: noqa: F401, F811 - two fixtures are imported
 
 import os
 import signal
@@ -14,6 +15,7 @@ from streamlog.client import TimeLimitExceeded
 from streamlog.client.sync import Client
 from tests.fakes.cli_shell import COMMAND
 from tests.fakes.node_processes import until
+from tests.integration.conftest import bootstrap, topic
 
 PATIENCE_S = 60
 HANDLERS = """

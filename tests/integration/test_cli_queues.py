@@ -67,7 +67,7 @@ def test_a_queue_from_its_creation_to_its_end(desk):
     assert desk.json("receive @ --then ack")["deliveries"] == 1
     desk("alter @ --set paused=true --unset lease.ms")
     assert "! paused by its setting" in desk("describe @")
-    assert "state=PAUSED ready=2" in desk("watch @ -n 1")
+    assert "state=PAUSED backlog=2 ready=2" in desk("watch @ -n 1")
     for verb in ("purge", "delete"):
         desk.refuses(f"{verb} @", "2 messages.*needs --yes")
         desk(f"{verb} @ --dry-run")

@@ -9,9 +9,10 @@ _PRESENT_S: Final = range(1_500_000_000, 2_500_000_000)
 2**63 - 1, which programs use for "always" and "never"."""
 _PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
 
-FAR_FUTURE_MS: Final = 10**15
-"""A record's timestamp is checked only from here on. Seconds look like January 1970, which is a
-date that an archive may hold."""
+USUAL_FROM_MS: Final = _PRESENT_S.stop
+USUAL_UNTIL_MS: Final = 10**15
+"""A record's timestamp between these two needs no call of `check_timestamp`."""
+_DAY_S: Final = 86_400
 
 
 def check_unit(name: str, time_ms: int) -> None:
@@ -24,7 +25,16 @@ def check_unit(name: str, time_ms: int) -> None:
             )
 
 
-def is_refused_timestamp(timestamp_ms: int) -> bool:
-    """Return whether a producer refuses this timestamp for its unit."""
-    in_units = (timestamp_ms // per_second for per_second in _PER_SECOND.values())
-    return timestamp_ms >= FAR_FUTURE_MS and any(each in _PRESENT_S for each in in_units)
+def check_timestamp(timestamp_ms: int, now_ms: int) -> None:
+    """Raise ValueError if a record's timestamp is plainly in another unit.
+
+    Seconds look like January 1970, which is a date that an archive may hold. So they are refused
+    only if they are within a day of now, which leaves out just three minutes of 1970.
+    """
+    if timestamp_ms >= USUAL_UNTIL_MS or abs(timestamp_ms - now_ms // 1_000) < _DAY_S:
+        check_unit("timestamp_ms", timestamp_ms)
+
+
+def may_be_refused(timestamp_ms: int) -> bool:
+    """Return whether a producer may refuse this timestamp for its unit."""
+    return any(timestamp_ms // per_second in _PRESENT_S for per_second in _PER_SECOND.values())

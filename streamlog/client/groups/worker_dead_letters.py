@@ -16,7 +16,7 @@ from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.dead_letter import dead_letter_headers
-from streamlog.model.time_units import is_refused_timestamp
+from streamlog.model.time_units import may_be_refused
 
 DELIVERY_TIMEOUT_MS: Final = 10_000
 """Of one try; a worker that is to stop waits no longer."""
@@ -100,7 +100,7 @@ class DeadLetters:
     async def _send(self, record: ConsumerRecord) -> None:
         """Key and value are bytes already, whatever serializers the producer has."""
         # Other clients can store a timestamp in the wrong unit, which must not stop the worker.
-        stamp_ms = None if is_refused_timestamp(record.timestamp_ms) else record.timestamp_ms
+        stamp_ms = None if may_be_refused(record.timestamp_ms) else record.timestamp_ms
         ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()
 
         def told(_: RecordMetadata | None, error: ClientError | None) -> None:

@@ -26,7 +26,7 @@ from streamlog.client.produce.partition_queue import Batch, PartitionQueue
 from streamlog.client.produce.record_encoder import timestamp_field
 from streamlog.client.transport import Clock
 from streamlog.model.errors import RESOURCE_EXHAUSTED
-from streamlog.model.time_units import FAR_FUTURE_MS, check_unit
+from streamlog.model.time_units import check_timestamp
 
 STEP_BYTES_MIN: Final = 1024
 """Also about what the objects of a batch take, however few records it has."""
@@ -68,9 +68,9 @@ class Accumulator:
 
         Raises BufferFull.
         """
-        if timestamp_ms is not None and timestamp_ms >= FAR_FUTURE_MS:
-            check_unit("timestamp_ms", timestamp_ms)
         now_ms = self.clock.wall_ms()
+        if timestamp_ms is not None:
+            check_timestamp(timestamp_ms, now_ms)
         first_ms = now_ms if timestamp_ms is None else timestamp_ms
         since_ms = self.clock.monotonic_ms() if self.since_ms is None else self.since_ms
         batch = Batch(queue, since_ms, first_ms)

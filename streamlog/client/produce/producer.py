@@ -72,7 +72,7 @@ from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
-from streamlog.model.time_units import FAR_FUTURE_MS, check_unit
+from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
 
 IN_FLIGHT_MAX: Final = 5
 """Batches of a partition that a leader remembers of a producer."""
@@ -310,8 +310,8 @@ class Producer:
         Cancelling the wait does not take the record back. Raises ClientError; BufferFull when
         there was no room within `max_block_ms`.
         """
-        if type(timestamp_ms) is int and timestamp_ms >= FAR_FUTURE_MS:
-            check_unit("timestamp_ms", timestamp_ms)
+        if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
+            check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
         writer = self._known(topic) or self._unloaded_topic(topic)
         if self._serializes:
@@ -359,8 +359,8 @@ class Producer:
 
         Raises BufferFull, a NotReady: nothing was taken; `await producer.room()` and send again.
         """
-        if type(timestamp_ms) is int and timestamp_ms >= FAR_FUTURE_MS:
-            check_unit("timestamp_ms", timestamp_ms)
+        if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
+            check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
         writer: TopicWriter | UnloadedTopic | None
         try:
             writer = self._writers.get(topic)

@@ -87,6 +87,18 @@ async def test_a_time_in_another_unit_is_refused(world, unit, time):
 
 
 @simulated
+async def test_the_present_in_seconds_is_no_timestamp(world):
+    """Retention would delete the record at once."""
+    async with world.root.producer() as producer:
+        now_s = (await producer.send("orders", b"known")).timestamp_ms // 1_000
+        with pytest.raises(ValueError, match="looks like Unix seconds"):
+            await producer.send("orders", b"x", timestamp_ms=now_s)
+        with pytest.raises(ValueError, match="looks like Unix seconds"):
+            await producer.send_many("orders", [(None, b"x", now_s)])
+    assert await world.stored() == [b"known"]
+
+
+@simulated
 async def test_unusual_times_that_a_correct_program_gives_are_taken(world):
     in_1970 = datetime.fromtimestamp(NOW_S / 1_000, UTC)
     async with world.root.producer() as producer:

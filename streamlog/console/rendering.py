@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, Final
 from urllib.parse import urlencode
 
 import jinja2
 
 from streamlog.console import values
-from streamlog.model.text import duration_text, size_text
+from streamlog.model.text import counted, duration_text, printable, size_text
 from streamlog.model.version import SOFTWARE
 
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -35,11 +36,6 @@ def seconds_text(seconds: float) -> str:
     return duration_text(seconds * 1_000)
 
 
-def counted(number: int, noun: str) -> str:
-    """Of a regular noun, with separators: 1 record, 3,000 records."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
 def moment(unix_ms: int, timespec: str = "seconds") -> str:
     """In UTC. Producers choose timestamps: one beyond the calendar stays a number."""
     try:
@@ -57,9 +53,19 @@ def _or_dash(form: Callable[..., str]) -> Callable[..., str]:
     return written
 
 
+def _shown(value: object) -> object:
+    """Escape the invisible characters of every value that a template prints.
+
+    A value that is HTML already passes unchanged. A template uses the filter `e` for that, where the
+    exact text matters: in a form field, which is sent back, and in text that has several lines.
+    """
+    return value if hasattr(value, "__html__") else printable(str(value))
+
+
 TEMPLATES: Final = jinja2.Environment(
     loader=jinja2.PackageLoader("streamlog.console"),
     autoescape=True,
+    finalize=_shown,
     auto_reload=False,
     trim_blocks=True,
     lstrip_blocks=True,
@@ -68,7 +74,7 @@ TEMPLATES.globals.update(url=url, values=values, software=SOFTWARE)
 TEMPLATES.filters.update(
     number=_or_dash("{:,}".format),
     compact=_or_dash(compact),
-    counted=counted,
+    counted=partial(counted, grouped=True),
     size=_or_dash(size_text),
     duration=_or_dash(duration_text),
     seconds=_or_dash(seconds_text),

@@ -5,7 +5,10 @@ from __future__ import annotations
 import codecs
 import json
 import re
+from functools import partial
 from typing import Final
+
+from streamlog.model.text import printable
 
 PREVIEW_BYTES: Final = 200
 SHOWN_BYTES_MAX: Final = 64 * 1_024
@@ -16,6 +19,7 @@ _TOKEN: Final = re.compile(
     r"|(?P<close>[}\]])|(?P<comma>,)|(?P<literal>[^\s,\]}]+)"
 )
 _LAYOUT: Final = str.maketrans("\n\r\t", "   ")
+_exact: Final = partial(printable, kept="\n\t", exact=True)
 
 
 def preview(data: bytes | None) -> str | None:
@@ -24,7 +28,7 @@ def preview(data: bytes | None) -> str | None:
         return None
     begin = data[:PREVIEW_BYTES]
     text = _decoded(begin)
-    line = begin.hex(" ") if text is None else _visible(text.translate(_LAYOUT))
+    line = begin.hex(" ") if text is None else _exact(text.translate(_LAYOUT))
     return line + "…" * (len(data) > PREVIEW_BYTES)
 
 
@@ -35,7 +39,7 @@ def is_text(data: bytes) -> bool:
 
 def as_text(data: bytes) -> str:
     """Up to SHOWN_BYTES_MAX, with escapes for what is no UTF-8 or can not be seen."""
-    return _visible(data[:SHOWN_BYTES_MAX].decode(errors="backslashreplace"))
+    return _exact(data[:SHOWN_BYTES_MAX].decode(errors="backslashreplace"))
 
 
 def as_hex(data: bytes) -> str:
@@ -67,7 +71,7 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
         line = "\n" + "  " * min(depth, INDENT_LEVELS_MAX)
         match kind:
             case "name":
-                parts += [("name", _visible(token["string"])), ("", ": ")]
+                parts += [("name", _exact(token["string"])), ("", ": ")]
             case "open" | "comma":
                 parts.append(("", token[0] + line))
             case "close":
@@ -75,7 +79,7 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
             case "empty":
                 parts.append(("", token[0][0] + token[0][-1]))
             case _:
-                parts.append((kind, _visible(token[0])))
+                parts.append((kind, _exact(token[0])))
     return parts
 
 
@@ -86,10 +90,3 @@ def _decoded(begin: bytes) -> str | None:
     except UnicodeDecodeError:
         return None
     return None if "\0" in text or (begin and not text) else text
-
-
-def _visible(text: str) -> str:
-    """Control characters could hide text, or turn it around."""
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() or c in "\n\t" else ascii(c)[1:-1] for c in text)

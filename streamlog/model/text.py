@@ -1,11 +1,63 @@
-"""Numbers as people read them."""
+"""How numbers, and text that users wrote, are shown to people.
+
+The command line, the console and the doctor share these functions.
+"""
 
 from __future__ import annotations
 
+import json
+import re
+from typing import Final
 
-def counted(number: int, noun: str) -> str:
-    """Of a regular noun: 1 record, 3 records."""
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+_HIDDEN: Final = (
+    r"\x00-\x1f\x7f-\x9f\u2028\u2029"  # Control characters and line breaks.
+    r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u206f"  # Marks that change the direction of text.
+    r"\xad\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b\u2060-\u2065\u3164\ufeff\uffa0"
+    r"\ufff0-\ufffb\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"  # No width.
+    r"\ud800-\udfff"  # Halves of surrogate pairs, which UTF-8 cannot encode.
+)
+_JOINERS: Final = r"\u200c\u200d"
+_SELECTORS: Final = r"\ufe00-\ufe0f"
+_ESCAPED: Final = re.compile(f"[{_HIDDEN}{_JOINERS}{_SELECTORS}]")
+_NEEDED: Final = re.compile(
+    f"(?<=[^ -~{_HIDDEN}{_JOINERS}])[{_JOINERS}](?=[^ -~{_HIDDEN}{_JOINERS}])"
+    f"|(?<=[^ -~{_HIDDEN}{_JOINERS}{_SELECTORS}])[{_SELECTORS}]"
+)
+"""Emoji, Persian and Indic scripts need a joiner or a variation selector beside their characters."""
+
+
+def printable(text: str | bytes, kept: str = "", *, exact: bool = False) -> str:
+    """Return the text with an escape for each character that could hide or reorder other text.
+
+    These are control characters, direction marks, characters without width, and bytes that are not
+    UTF-8. A JSON document stays valid and keeps its meaning, because the escapes have JSON's form
+    for every character that JSON allows inside a string.
+
+    Args:
+        text: What a user wrote.
+        kept: Characters that are not escaped, such as a newline.
+        exact: Also escape joiners, unusual spaces and unassigned characters, for a reader who
+            needs to know exactly what is stored.
+    """
+
+    def escape(found: re.Match[str]) -> str:
+        is_kept = found[0] in kept or _NEEDED.match(found.string, found.start())
+        return found[0] if is_kept else _escape_of(found[0])
+
+    decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
+    shown = _ESCAPED.sub(escape, decoded)
+    if exact and not shown.isprintable():
+        return "".join(c if c.isprintable() or c in kept else _escape_of(c) for c in shown)
+    return shown
+
+
+def _escape_of(character: str) -> str:
+    return ascii(character)[1:-1] if character < " " else json.dumps(character)[1:-1]
+
+
+def counted(number: int, noun: str, *, grouped: bool = False) -> str:
+    """Return a number with a regular noun: "1 record", "3000 records", or `grouped` "3,000 records"."""
+    return f"{number:{',' if grouped else ''}} {noun}{'' if number == 1 else 's'}"
 
 
 def size_text(size_bytes: float) -> str:

@@ -228,6 +228,17 @@ def test_markup_stays_text_on_every_page(visitor, client):
             assert not any(name.startswith("on") or "<" in name for name in attributes), answer.url
 
 
+def test_invisible_characters_of_users_are_shown_and_forms_keep_them(visitor, client, topic):
+    hidden, escaped = "a\u202eb\u200bc\x1b\nd", r"a\u202eb\u200bc\x1b\nd"
+    client.admin().create_queue(topic, topic=topic, labels={f"name {hidden}": f"value {hidden}"})
+    page = visitor.read("/queue", queue=topic)
+    assert f"name {escaped} value {escaped}" in page
+    assert page.isprintable()
+    assert escaped in visitor.read("/queues", q=hidden)
+    form = {"action": "produce", "value": hidden, "partition": "wrong"}
+    assert f"{hidden}</textarea>" in visitor.submit(f"/topic/produce?topic={topic}", **form).text
+
+
 @pytest.mark.parametrize(
     "headers",
     [

@@ -16,7 +16,7 @@ from streamlog.client import ClientError
 from streamlog.client.sync import Client
 from tests.fakes.cli_shell import COMMAND, TIMEOUT_S, Shell
 
-HOSTILE = "\x1b]0;title\x07\x1b[2J\x9b2J\r\u202eZürich"
+HOSTILE = "\x1b]0;title\x07\x1b[2J\x9b2J\r\u202e\u200b\u200fZürich"
 RECORD = {"=name": "=1+1", "text": HOSTILE, "cents": -5, "share": "-0.5"}
 VALUE = json.dumps(RECORD, ensure_ascii=False).encode()
 

@@ -11,9 +11,9 @@ from streamlog.client import ConsumerRecord, GroupDescription, GroupPartitionLag
 from streamlog.client.operate.places import bounds_of, offsets_at, outside, planned
 from streamlog.console.charts import COUNT, SECONDS, chart, combined
 from streamlog.console.cluster import by_lag, lags_of
-from streamlog.console.rendering import counted
 from streamlog.console.search import consumer_of, record_at
 from streamlog.console.visit import Page, Visit
+from streamlog.model.text import counted
 
 
 async def group_list(visit: Visit) -> Response:

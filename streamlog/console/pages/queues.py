@@ -15,11 +15,11 @@ from streamlog.client import (
     DeadLetterFilter,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
-from streamlog.console.rendering import counted
 from streamlog.console.values import PREVIEW_BYTES
 from streamlog.console.visit import PAGE_ROWS, Page, Visit
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
+from streamlog.model.text import counted
 
 COUNTED_MAX: Final = 1_000
 """Dead letters are counted by reading them."""

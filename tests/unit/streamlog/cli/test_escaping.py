@@ -21,6 +21,24 @@ def test_only_what_a_terminal_would_obey_is_escaped():
     assert printable(harmless) == harmless
 
 
+@pytest.mark.parametrize(
+    "mark", "\u200b\u200c\u200d\u200e\u200f\u061c\u2060\ufeff\xad\u3164\ufe0f\u034f\u206a\ufff9"
+)
+def test_a_character_without_width_cannot_make_two_names_look_alike(mark):
+    assert printable(f"pay{mark}ments") == f"pay\\u{ord(mark):04x}ments"
+
+
+def test_text_that_is_hidden_in_tag_characters_is_shown_and_stays_json():
+    shown = printable('"a\U000e0041"')
+    assert (shown, json.loads(shown)) == (r'"a\udb40\udc41"', "a\U000e0041")
+
+
+def test_joiners_stay_only_where_a_script_or_an_emoji_needs_them():
+    needed = "\u0645\u06cc\u200c\u0631\u0648\u0645 ❤\ufe0f ❤\ufe0f\u200d🔥"
+    assert printable(needed) == needed
+    assert printable("é\u200d\u200dé é\ufe0f\ufe0f") == "é\\u200d\\u200dé é\ufe0f\\ufe0f"
+
+
 @given(st.text())
 def test_json_stays_the_same_json(text):
     assert json.loads(printable(json.dumps(text, ensure_ascii=False))) == text

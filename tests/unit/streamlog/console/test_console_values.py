@@ -45,7 +45,7 @@ def test_a_preview_is_one_short_visible_line(data):
     line = values.preview(data)
     assert line is not None
     assert line.isprintable()
-    assert len(line) <= 4 * values.PREVIEW_BYTES + 1
+    assert len(line) <= 6 * values.PREVIEW_BYTES + 1
 
 
 def test_text_hides_nothing():

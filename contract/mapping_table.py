@@ -114,7 +114,7 @@ MAPPED: Final = {
     ),
     "streamlog/v1/group_service.proto": (
         Mapped(GroupListing, "GroupSummary"),
-        Mapped(MemberDescription, without="assignor connected silent_ms idle_ms"),
+        Mapped(MemberDescription, without="assignor connected silent_ms idle_ms held"),
         Mapped(Finding, "GroupFinding"),
         Mapped(TopicPartition, "GroupPartition"),
     ),

@@ -77,6 +77,7 @@ if TYPE_CHECKING:
         GroupPartitionLag,
         GroupPhase,
         GroupRebalance,
+        HeldRecords,
         MemberPhase,
     )
     from streamlog.client.operate.metric_history import Series, TopicRates
@@ -144,6 +145,7 @@ __all__ = [
     "GroupRebalance",
     "GroupUnknown",
     "HeaderCondition",
+    "HeldRecords",
     "Identity",
     "MemberPhase",
     "MembershipRefused",

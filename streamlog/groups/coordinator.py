@@ -46,6 +46,7 @@ from streamlog.coordinators.coordinator import Coordinator
 from streamlog.groups.catalogs import Catalogs, same_topics
 from streamlog.groups.counters import GroupCounters
 from streamlog.groups.findings import AlarmBounds, Finding
+from streamlog.groups.held import Held
 from streamlog.groups.leading import Leading
 from streamlog.groups.machine import GroupMachine
 from streamlog.groups.sessions import MemberSession
@@ -245,6 +246,14 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         owns nothing); zeros for one that is not known here."""
         found = self._lead.vitals(name, member_id) if self._lead is not None else None
         return found or (0.0, 0.0)
+
+    def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
+        """Return the records that a connected member reports, and for how many milliseconds."""
+        return {} if self._lead is None else self._lead.held(name, member_id)
+
+    def note_held(self, session: MemberSession, held: Iterable[Held]) -> None:
+        """Keep the records that the member's heartbeat reports."""
+        session.held.report(held, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:
         """What somebody should look at in the group; nothing while this node does not lead."""

@@ -36,6 +36,7 @@ from streamlog.cluster.intervals import gather_bounded
 from streamlog.groups.catalogs import Catalogs, same_topics
 from streamlog.groups.classic_waits import ClassicWaits
 from streamlog.groups.findings import AlarmBounds, Finding, findings_of
+from streamlog.groups.held import Held
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
 
@@ -186,6 +187,11 @@ class Leading:
     def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float] | None:
         """See Deadlines.vitals."""
         return self._deadlines.vitals(name, member_id, self._clock.monotonic_ms())
+
+    def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
+        """Return the records that a connected member reports, and for how many milliseconds."""
+        session = self._sessions.get(name, {}).get(member_id)
+        return {} if session is None else session.held.durations_ms()
 
     def findings(self, group: Group, bounds: AlarmBounds) -> tuple[Finding, ...]:
         """What somebody should look at in the group."""

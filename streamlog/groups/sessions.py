@@ -14,6 +14,7 @@ from consumer_groups.coordinator.state import Member
 from consumer_groups.types import GroupName, MemberId
 from replication.errors import Overloaded
 from replication.wakeup import Wakeup
+from streamlog.groups.held import HeldRecords
 
 REPLIES_MAX: Final = 256
 
@@ -25,6 +26,7 @@ class MemberSession:
         self.group, self.member_id = group, member_id
         self.handled_count = -1
         """As the member last said."""
+        self.held = HeldRecords()
         self.ended = False
         self.reason: Exception | None = None
         """Why it ended; None: the member wanted it so."""

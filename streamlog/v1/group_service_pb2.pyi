@@ -110,16 +110,32 @@ class MemberJoin(_message.Message):
     def __init__(self, group: _Optional[str] = ..., member_id: _Optional[str] = ..., instance_id: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., assignor: _Optional[str] = ..., session_timeout_ms: _Optional[int] = ..., rebalance_timeout_ms: _Optional[int] = ..., client_id: _Optional[str] = ..., member_epoch: _Optional[int] = ...) -> None: ...
 
 class MemberHeartbeat(_message.Message):
-    __slots__ = ("sequence", "member_epoch", "assigned_count", "handled_count")
+    __slots__ = ("sequence", "member_epoch", "assigned_count", "handled_count", "held")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     ASSIGNED_COUNT_FIELD_NUMBER: _ClassVar[int]
     HANDLED_COUNT_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     member_epoch: int
     assigned_count: int
     handled_count: int
-    def __init__(self, sequence: _Optional[int] = ..., member_epoch: _Optional[int] = ..., assigned_count: _Optional[int] = ..., handled_count: _Optional[int] = ...) -> None: ...
+    held: _containers.RepeatedCompositeFieldContainer[HeldRecords]
+    def __init__(self, sequence: _Optional[int] = ..., member_epoch: _Optional[int] = ..., assigned_count: _Optional[int] = ..., handled_count: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldRecords, _Mapping]]] = ...) -> None: ...
+
+class HeldRecords(_message.Message):
+    __slots__ = ("topic_id", "partition", "start_offset", "end_offset", "for_ms")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    FOR_MS_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    start_offset: int
+    end_offset: int
+    for_ms: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., for_ms: _Optional[int] = ...) -> None: ...
 
 class MemberAcknowledge(_message.Message):
     __slots__ = ("member_epoch", "revoked")
@@ -326,7 +342,7 @@ class GroupFinding(_message.Message):
     def __init__(self, kind: _Optional[str] = ..., member_id: _Optional[str] = ..., partition: _Optional[_Union[GroupPartition, _Mapping]] = ..., for_ms: _Optional[int] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class MemberDescription(_message.Message):
-    __slots__ = ("member_id", "instance_id", "client_id", "client_host", "phase", "member_epoch", "joined_at_ms", "connected", "assigned", "revoking", "target", "missing_topics", "topics", "pattern", "session_timeout_ms", "rebalance_timeout_ms", "silent_ms", "idle_ms")
+    __slots__ = ("member_id", "instance_id", "client_id", "client_host", "phase", "member_epoch", "joined_at_ms", "connected", "assigned", "revoking", "target", "missing_topics", "topics", "pattern", "session_timeout_ms", "rebalance_timeout_ms", "silent_ms", "idle_ms", "held")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -345,6 +361,7 @@ class MemberDescription(_message.Message):
     REBALANCE_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     SILENT_MS_FIELD_NUMBER: _ClassVar[int]
     IDLE_MS_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
     member_id: str
     instance_id: str
     client_id: str
@@ -363,7 +380,8 @@ class MemberDescription(_message.Message):
     rebalance_timeout_ms: int
     silent_ms: int
     idle_ms: int
-    def __init__(self, member_id: _Optional[str] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., client_host: _Optional[str] = ..., phase: _Optional[_Union[MemberPhase, str]] = ..., member_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., connected: bool = ..., assigned: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., target: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., session_timeout_ms: _Optional[int] = ..., rebalance_timeout_ms: _Optional[int] = ..., silent_ms: _Optional[int] = ..., idle_ms: _Optional[int] = ...) -> None: ...
+    held: _containers.RepeatedCompositeFieldContainer[HeldRecords]
+    def __init__(self, member_id: _Optional[str] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., client_host: _Optional[str] = ..., phase: _Optional[_Union[MemberPhase, str]] = ..., member_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., connected: bool = ..., assigned: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., target: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., session_timeout_ms: _Optional[int] = ..., rebalance_timeout_ms: _Optional[int] = ..., silent_ms: _Optional[int] = ..., idle_ms: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldRecords, _Mapping]]] = ...) -> None: ...
 
 class GroupRebalance(_message.Message):
     __slots__ = ("group_epoch", "cause", "at_ms", "member_id", "detail")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import shlex
 from typing import Any
 from unittest import mock
@@ -32,6 +33,11 @@ class DoctorWorld(NodeWorld):
         self.admin = self.client.admin()
         self.complete(self.admin.create_topic("orders", partitions=1, replication_factor=nodes))
         self.run(1)
+        self._tasks = []
+
+    def start(self, work) -> None:
+        """Run a coroutine, such as a consumer, until the cluster is disposed of."""
+        self._tasks.append(self.loop.create_task(work))
 
     def write(self, count=1, topic="orders", value=b"x", **options) -> list[int]:
         """Returns the offsets."""
@@ -67,6 +73,15 @@ class DoctorWorld(NodeWorld):
         assert done.exit_code == exit_code, done.output
         return done.output
 
+    def follow(self, finding: Finding, command: str, more: str = "", **filled) -> str:
+        """Run a command that a remedy names, with `more` options and its placeholders `filled`."""
+        (line,) = re.findall(rf"streamlog {command}(?:[^.,;()]|\.(?=\S))*", finding.remedy)
+        words = [str(filled.get(word, word)) for word in line.split()]
+        return self.type(" ".join([*words, more]))
+
     def dispose(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+            self.wait(task.done)
         self.complete(self.client.close(0))
         super().dispose()

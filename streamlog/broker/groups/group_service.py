@@ -149,6 +149,9 @@ class GroupService(ByListener):
                 message.connected = at.is_connected(name, member_id)
                 silent_ms, idle_ms = at.vitals(name, member_id)
                 message.silent_ms, message.idle_ms = int(silent_ms), int(idle_ms)
+                for held, for_ms in at.held(name, member_id).items():
+                    if self.permit.allows(held.topic_id):
+                        message.held.add(**held._asdict(), for_ms=for_ms)
             response.findings.extend(map(finding_to_proto, at.findings(name)))
             for topic_id in topic_ids_of(group):
                 topic = self._view.topic_by_id(topic_id)

@@ -30,6 +30,7 @@ from streamlog.broker.groups.group_codec import (
     to_assignment,
 )
 from streamlog.groups.coordinator import GroupCoordinator
+from streamlog.groups.held import Held
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares
@@ -167,6 +168,8 @@ class _Part:
         return True
 
     async def _heartbeat(self, request: pb.MemberHeartbeat) -> None:
+        held = (Held(e.topic_id, e.partition, e.start_offset, e.end_offset) for e in request.held)
+        self._coordinator.note_held(self._session, held)
         answer = await self._coordinator.heartbeat(
             self._session,
             Epoch(request.member_epoch),

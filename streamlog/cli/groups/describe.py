@@ -111,7 +111,8 @@ async def describe(
 
     The lag counts offsets from the oldest unread record to the end; its time is the age of that
     record. What somebody should look at comes first: a member that handles nothing, a partition
-    that nobody owns, a topic that is not there.
+    that nobody owns, a topic that is not there. A record is named as the cause only when
+    a member reports that it holds that record.
 
     With --watch the lag is shown as it moves, the worst partitions first, with its change a second.
     """

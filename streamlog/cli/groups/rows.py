@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import csv
 import io
+import time
 from collections.abc import Iterable
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
-from streamlog.cli.escaping import csv_cell
+from streamlog.cli.escaping import csv_cell, printable
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
+from streamlog.doctor.stalls import NOT_KNOWN, stall_of
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupMember, GroupPartitionLag, TopicPartition
@@ -88,6 +91,7 @@ def _member_row(member: GroupMember) -> dict[str, Any]:
         "assigned": _named(member.assigned),
         "revoking": _named(member.revoking),
         "target": _named(member.target),
+        "held": [asdict(each) for each in member.held],
         "session_timeout_ms": member.session_timeout_ms,
         "rebalance_timeout_ms": member.rebalance_timeout_ms,
     }
@@ -130,7 +134,7 @@ def headline(group: GroupDescription) -> str:
     first += f", epoch {group.epoch}, coordinated by node {group.coordinator_node_id}"
     if group.empty_since_ms:
         first += f", empty since {time_text(group.empty_since_ms)}"
-    return f"{first}\n{lag_line(group)}"
+    return f"{printable(first)}\n{lag_line(group)}"
 
 
 def lag_line(group: GroupDescription) -> str:
@@ -163,7 +167,11 @@ def finding_lines(group: GroupDescription) -> list[str]:
     for each in group.findings:
         whom = f"{each.member_id} " if each.member_id else ""
         lasting = f" for {duration_text(each.for_ms)}" if each.for_ms else ""
-        lines.append(f"! {each.kind}: {whom}{each.detail}{lasting}")
+        lines.append(f"! {each.kind}: {whom}{printable(each.detail)}{lasting}")
+    stall = stall_of(group, time.time_ns() // 1_000_000)
+    lines += [f"! {'stuck' if each.is_cause else 'slow'}: {each.text}" for each in stall.holdings]
+    if stall.is_stuck and stall.cause is None:
+        lines.append(f"! stuck: {NOT_KNOWN}")
     return lines + [
         f"! beyond_end: {each.topic}/{each.partition} is read from {each.committed.offset} on, and its"
         f" log ends at {each.end_offset}; 'streamlog group reset' moves the group"

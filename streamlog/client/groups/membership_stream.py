@@ -32,6 +32,7 @@ from streamlog.client.errors import (
 )
 from streamlog.client.groups.commits import Commits
 from streamlog.client.groups.coordinator_calls import GROUP_SERVICE, CoordinatorCalls
+from streamlog.client.groups.held import HeldReport
 from streamlog.client.groups.member import Member
 from streamlog.client.groups.options import GroupOptions, Subscription
 from streamlog.client.groups.progress import Progress
@@ -105,6 +106,7 @@ class MembershipStream:
         the process stood still."""
         self._refused_since_ms: float | None = None
         self._was_member = False
+        self._held = HeldReport()
 
     def start(self) -> None:
         """Join, and stay."""
@@ -462,11 +464,13 @@ class MembershipStream:
     def _beat(self, call: _Call, now_ms: float) -> pb.MemberRequest:
         call.next_beat_ms = now_ms + self._member.heartbeat_interval_ms
         sequence, epoch, count = self._member.beat(now_ms)
+        holder = self._rebalancer.listener or self._progress
         return pb.MemberRequest(
             heartbeat=pb.MemberHeartbeat(
                 sequence=sequence,
                 member_epoch=epoch,
                 assigned_count=count,
                 handled_count=self._progress.handled_count(),
+                held=self._held.next(holder, self._member.by_pair),
             )
         )

@@ -173,6 +173,22 @@ class Progress:
         """The application has records of it that it may be working on."""
         return pair in self._in_hand and self.done(pair) != self.handed(pair)
 
+    def unfinished(self) -> dict[TopicPartition, range]:
+        """Return the offsets of the records that the application has in hand.
+
+        Nothing is returned if it took records of several partitions together, because it is not
+        known which partition it is working on.
+        """
+        found = {
+            pair: range(done, handed)
+            for pair in self._in_hand
+            if pair not in self._moved
+            and (done := self.done(pair)) is not None
+            and (handed := self.handed(pair)) is not None
+            and done < handed
+        }
+        return found if len(found) == 1 and not self._lost_in_hand else {}
+
     @property
     def lost_in_hand(self) -> list[TopicPartition]:
         """Lost since the application last asked, while it had records of them in hand."""

@@ -309,6 +309,11 @@ class Worker:
             self._moved.pop(share.pair, None)
         self._leave(shares)
 
+    def unfinished(self) -> dict[TopicPartition, range]:
+        """Return the record that holds back each partition, where a handler is working on it."""
+        firsts = ((pair, share.progress.held) for pair, share in self._shares.items())
+        return {pair: range(first, first + 1) for pair, first in firsts if first is not None}
+
     def _leave(self, shares: Iterable[_Share]) -> None:
         """Begin nothing of these any more."""
         for share in shares:
@@ -423,6 +428,7 @@ class Worker:
         """Whether the record is done: handled, to be skipped, or a dead letter that is stored."""
         if job.failure is not None:
             return await self._bury(job, 1, job.failure)
+        job.taken.is_begun = True
         retry_ms, attempts = RETRY_MS_FIRST, 0
         while True:
             attempts += 1

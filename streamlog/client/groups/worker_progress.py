@@ -22,6 +22,7 @@ class Taken:
 
     offset: int
     is_done: bool = False
+    is_begun: bool = False
 
 
 class PartitionProgress:
@@ -48,6 +49,11 @@ class PartitionProgress:
         if self._window:
             return self._window[0].offset
         return self._position
+
+    @property
+    def held(self) -> int | None:
+        """The offset of the first record that is not done, if a handler has begun it."""
+        return self._window[0].offset if self._window and self._window[0].is_begun else None
 
     @property
     def window(self) -> int:

@@ -87,6 +87,19 @@ class CommittedOffset:
 
 
 @dataclass(frozen=True, slots=True)
+class HeldRecords:
+    """Records of one partition that a member has taken and is slow to finish."""
+
+    topic: str
+    partition: int
+    start_offset: int
+    end_offset: int
+    """The offset after the last of them."""
+    for_ms: int
+    """For how long the member has reported them. It took them one or two heartbeats earlier."""
+
+
+@dataclass(frozen=True, slots=True)
 class GroupMember:
     """A member of a group."""
 
@@ -118,6 +131,8 @@ class GroupMember:
     """Named by its subscription, and not there."""
     session_timeout_ms: int
     rebalance_timeout_ms: int
+    held: tuple[HeldRecords, ...] = ()
+    """What its last heartbeat reported. Kafka's clients and older clients report nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,6 +272,7 @@ def member(told: pb.MemberDescription, names: Names) -> GroupMember:
         assigned=names.pairs(told.assigned),
         revoking=names.pairs(told.revoking),
         target=names.pairs(told.target),
+        held=tuple(view(HeldRecords, each, topic=names[each.topic_id]) for each in told.held),
     )
 
 

@@ -8,21 +8,17 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.doctor.facts import Facts
 from streamlog.doctor.finding import Symptom, command, first_of
+from streamlog.doctor.stalls import NO_PROGRESS, NOT_KNOWN, RESTART_MS, Holding, stall_of
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
 from streamlog.model.text import counted, duration_text, size_text
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupPartitionLag
 
-STUCK_MS: Final = 300_000
-"""So long a record has waited, and nothing was committed in its partition."""
-RESTART_MS: Final = 60_000
-"""Consumers get so long to come back, and to make their first commit."""
 RETENTION_SHARE_MAX: Final = 0.5
 """Of what a topic keeps, so much may be unread."""
 HEADROOM: Final = 4
 """A proposed retention is so many times what is unread."""
-_NO_PROGRESS: Final = "no_progress"
 
 
 def _groups(facts: Facts) -> list[GroupDescription]:
@@ -106,53 +102,40 @@ def _near(
 
 
 def group_stuck(facts: Facts) -> Iterator[Symptom]:
-    """A partition has an owner and records that wait, and its committed offset stands still."""
+    """A member holds a record for minutes, or records wait while their owner commits nothing."""
     for group in _groups(facts):
-        if stuck := _stuck(facts, group):
-            first, offset = next(iter(stuck.items()))
-            others = (
-                f", and in {counted(len(stuck) - 1, 'more partition')}"
-                if stuck.keys() - {first}
-                else ""
-            )
-            look = command(
-                "consume",
-                first.topic,
-                partition=first.partition,
-                **{"from": f"{offset}:{offset + 1}"},
-            )
+        stall = stall_of(group, facts.now_ms)
+        if stall.cause is not None:
+            yield _stuck_on(group, stall.cause)
+        elif stall.partitions:
+            waiting = sum(each.lag_records or 0 for each in stall.partitions)
             yield Symptom(
-                f"group {group.name} is stuck at offset {offset} of {_name(first)}, where"
-                f" {counted(first.lag_records or 0, 'record')} waited for up to"
-                f" {duration_text(_lag_ms(first))}{others}",
-                f"Look at the consumer's log, and at the record ({look}). If it can never be handled,"
-                " skip it: the command previews that, and --yes does it.",
-                command(
-                    "group reset",
-                    group.name,
-                    topic=f"{first.topic}:{first.partition}",
-                    to=offset + 1,
-                ),
+                f"group {group.name} is stuck in {first_of(map(_name, stall.partitions))}, where"
+                f" {counted(waiting, 'record')} waited for up to"
+                f" {duration_text(_lag_ms(stall.partitions[0]))}; {NOT_KNOWN}",
+                "Look at the consumer's log, and restart a consumer that hangs. The command shows"
+                " each member's client id and host.",
+                command("group describe", group.name),
             )
 
 
-def _stuck(facts: Facts, group: GroupDescription) -> dict[GroupPartitionLag, int]:
-    """With the offset of the next record. The owner hangs, or starts and fails again and again."""
-    idle = {each.member_id for each in group.findings if each.kind == _NO_PROGRESS}
-    joined = {each.member_id: each.joined_at_ms for each in group.members}
-    joins = [each.at_ms for each in group.rebalances if each.cause == "member_joined"]
-    stuck = {}
-    for each in _behind(group):
-        if each.committed is None or each.member_id not in joined:
-            continue
-        committed_ms = each.committed.committed_at_ms
-        tried_ms = min([joined[each.member_id], *(at for at in joins if at > committed_ms)])
-        waited_ms = min(_lag_ms(each), facts.now_ms - committed_ms)
-        if each.member_id in idle or (
-            waited_ms >= STUCK_MS and facts.now_ms - tried_ms >= RESTART_MS
-        ):
-            stuck[each] = max(each.committed.offset, each.start_offset or 0)
-    return stuck
+def _stuck_on(group: GroupDescription, cause: Holding) -> Symptom:
+    held = cause.records
+    offsets = {"from": f"{held.start_offset}:{held.end_offset}"}
+    look = command("consume", held.topic, partition=held.partition, **offsets)
+    problem = f"group {group.name} is stuck: {cause.text}"
+    if not cause.can_skip:
+        advice = "Look at the consumer's log. The command prints what the member holds."
+        return Symptom(problem, f"{cause.why_not_skip} {advice}", look)
+    return Symptom(
+        problem,
+        f"Look at the consumer's log, and at the record ({look}). If it can never be handled, skip"
+        " it: the command previews that, and --yes does it. Then restart the consumer if it still"
+        " hangs.",
+        command(
+            "group reset", group.name, topic=f"{held.topic}:{held.partition}", to=held.end_offset
+        ),
+    )
 
 
 def group_without_members(facts: Facts) -> Iterator[Symptom]:
@@ -174,9 +157,10 @@ def group_without_members(facts: Facts) -> Iterator[Symptom]:
 def group_problem(facts: Facts) -> Iterator[Symptom]:
     """What the coordinator reports, unless the group is told as stuck."""
     for group in _groups(facts):
-        stuck = {each.member_id for each in _stuck(facts, group)}
+        stall = stall_of(group, facts.now_ms)
+        stuck = stall.member_ids if stall.cause or stall.partitions else ()
         if found := [
-            e for e in group.findings if e.kind != _NO_PROGRESS or e.member_id not in stuck
+            e for e in group.findings if e.kind != NO_PROGRESS or e.member_id not in stuck
         ]:
             who = f"member {found[0].member_id} " if found[0].member_id else ""
             yield Symptom(

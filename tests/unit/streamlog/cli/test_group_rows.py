@@ -52,6 +52,7 @@ def test_for_people() -> None:
         "lag: 4 records, the oldest unread for 12.3 s, 1 partition not known\n"
         "\n"
         "! no_progress: m1 owns 2 partitions and handles nothing for 1.0 min\n"
+        "! stuck: it is not known which record, if any, is the cause\n"
         "\n"
         "member  instance  client  host      phase   connected  silent  idle     assigned    revoking\n"
         "m1      -         till    10.0.0.7  stable  yes        850 ms  1.0 min  orders:0,1  -\n"

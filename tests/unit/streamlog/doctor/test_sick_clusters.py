@@ -12,10 +12,15 @@ from jepsen_like.sim.ports.disk import UNLIMITED_BYTES
 from streamlog.client import ClientError
 from streamlog.cluster import membership_rules
 from streamlog.doctor import Severity
+from streamlog.doctor.protection import Protection
+from streamlog.doctor.stalls import NOT_KNOWN
 from streamlog.doctor.survey import TOTAL_TIMEOUT_MS
-from streamlog.model.cluster_version import NEWEST
+from streamlog.model.cluster_version import ACCESS
+from streamlog.model.node_security import NodeSecurity
+from tests.fakes.doctor_commands import proves
 
 PAIR = ("orders", 0)
+RESERVE_BYTES = 4 << 20
 HOUR_MS = 3_600_000
 SLOW = {"heartbeat_interval_ms": 1_000, "election_timeout_ms": 5_000}
 """Minutes pass cheaply."""
@@ -32,13 +37,15 @@ def test_a_healthy_cluster_at_work_has_no_finding_and_is_not_changed(cluster_of)
     assert world.type("streamlog doctor --fail-on notice").startswith("nothing is wrong")
 
 
+@proves("under_replicated", "topic describe")
 def test_a_node_is_down(cluster_of):
     world = cluster_of(3)
     world.cluster.kill(world.node(2), power_cut=True)
     down, few = world.finds("node_down", "under_replicated")
     assert "node 2 (node2:9092)" in down.problem
     assert (few.remedy, few.problem[-8:]) == ("Start node 2.", "orders/0")
-    world.type(few.command)
+    (partition,) = json.loads(world.type(f"{few.command} -o json"))["partitions"]
+    assert (sorted(partition["replicas"]), sorted(partition["in_sync"])) == ([1, 2, 3], [1, 3])
     assert down.problem in world.type("streamlog cluster status", exit_code=1)
     told = json.loads(world.type("streamlog doctor -o json", exit_code=1))
     assert (told[0]["severity"], told[0]["check"]) == ("warning", "node_down")
@@ -47,6 +54,8 @@ def test_a_node_is_down(cluster_of):
     world.finds()
 
 
+@proves("no_majority", "cluster force-recover")
+@proves("partitions_without_leader", "cluster partitions")
 def test_no_majority(cluster_of):
     world = cluster_of(3)
     for number in (1, 3):
@@ -60,6 +69,7 @@ def test_no_majority(cluster_of):
     assert "orders" in world.type(leaders.command)
     world.run(5)
     assert "would" in world.type(majority.command)
+    assert world.findings()[0].check == "no_majority", "a preview changes nothing"
     for number in (1, 3):
         world.cluster.start(world.node(number))
     world.finds()
@@ -88,20 +98,41 @@ def test_a_node_is_cut_off_from_the_client_only(cluster_of):
     assert "node 3 does not answer" in world.type("streamlog cluster status", exit_code=1)
 
 
-def test_a_disk_fills(cluster_of):
-    world = cluster_of(1, disk_reserve_bytes=4 << 20)
+def filled_disk(cluster_of, free_bytes):
+    """A node whose topic takes 8 MB, and whose disk has `free_bytes` left, its reserve included."""
+    world = cluster_of(1, disk_reserve_bytes=RESERVE_BYTES)
+    world.complete(world.admin.alter_topic("orders", config={"segment.bytes": "1MiB"}))
+    *_, last = world.write(16, value=random.Random(1).randbytes(500_000))
     faults = world.node(1).disk.faults
-    faults.capacity_bytes = 100 << 20
+    faults.capacity_bytes = 1 << 30
+    world.run(30)
+    now = world.complete(world.admin.describe_node(world.node(1).address))
+    faults.capacity_bytes -= now.disk_free_bytes - free_bytes
+    return world, last
+
+
+@proves("disk_low", "topic list", "topic trim")
+def test_a_disk_runs_low(cluster_of):
+    world, last = filled_disk(cluster_of, 254 << 20)
     (low,) = world.finds("disk_low")
     assert re.match(r"node 1 has only [\d.]+ MiB free", low.problem)
-    (node,) = world.complete(world.admin.describe_cluster()).nodes
-    faults.capacity_bytes -= world.complete(world.admin.describe_node(node.address)).disk_free_bytes
+    assert re.search(r"orders .* [\d.]+ MiB", world.type(low.command))
+    world.follow(low, "topic trim", "--yes", TOPIC="orders", OFFSET=last)
+    world.finds()
+
+
+@proves("disk_full", "topic list", "topic trim")
+def test_a_disk_fills(cluster_of):
+    world, last = filled_disk(cluster_of, RESERVE_BYTES)
     with pytest.raises(ClientError):
         world.write(100, value=random.Random(1).randbytes(100_000))
     (full,) = world.finds("disk_full")
     assert full.problem.startswith("node 1: the disk is full")
-    assert "orders" in world.type(full.command)
-    faults.capacity_bytes = UNLIMITED_BYTES
+    assert re.search(r"orders .* [\d.]+ MiB", world.type(full.command))
+    world.follow(full, "topic trim", "--yes", TOPIC="orders", OFFSET=last)
+    world.finds("disk_low")
+    world.write()
+    world.node(1).disk.faults.capacity_bytes = UNLIMITED_BYTES
     world.finds()
 
 
@@ -131,6 +162,7 @@ def test_data_is_damaged(cluster_of):
     world.finds()
 
 
+@proves("single_replica", "topic alter")
 def test_a_topic_has_one_replica(cluster_of):
     """Its name looks like an option."""
     world = cluster_of(3)
@@ -150,6 +182,7 @@ def test_the_offsets_of_groups_have_one_replica(cluster_of):
     world.finds()
 
 
+@proves("node_out_of_service", "node maintenance")
 def test_a_node_is_left_in_maintenance(cluster_of):
     world = cluster_of(3)
     world.type("streamlog node maintenance 2 on")
@@ -161,6 +194,7 @@ def test_a_node_is_left_in_maintenance(cluster_of):
     world.finds()
 
 
+@proves("few_controllers", "cluster controllers")
 def test_three_nodes_have_one_controller(cluster_of):
     world = cluster_of(3)
     world.complete(world.admin.set_controllers([2]))
@@ -169,18 +203,29 @@ def test_three_nodes_have_one_controller(cluster_of):
     world.finds()
 
 
+@proves("version_not_raised", "cluster raise-version")
+@proves("cluster_open", "cluster raise-version")
 def test_the_cluster_version_was_not_raised(cluster_of, monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", NEWEST - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST", ACCESS - 1)
     world = cluster_of(1)
     world.cluster.kill(world.node(1), power_cut=False)
     monkeypatch.undo()
     world.cluster.start(world.node(1))
+
+    def next_step():
+        """What `cluster_open` advises. Simulated nodes do not report their security."""
+        version = world.complete(world.admin.describe_cluster()).cluster_version
+        return Protection(version, {1: NodeSecurity("off", "off", {"clients": "grpc"})}).next_step
+
     (old,) = world.finds("version_not_raised")
     assert old.command in world.type("streamlog cluster status")
+    assert old.command == next_step()
     world.type(old.command)
     world.finds()
+    assert next_step().startswith("restart node 1")
 
 
+@proves("group_without_members", "group delete")
 def test_a_group_has_no_members(cluster_of):
     world = cluster_of(1, **SLOW)
     world.write(3)
@@ -205,6 +250,7 @@ def test_a_group_has_no_members(cluster_of):
 
 
 @pytest.mark.parametrize("how", ["hangs", "crashes"])
+@proves("group_stuck", "group reset")
 def test_a_group_is_stuck_on_a_record(cluster_of, how):
     world = cluster_of(1, **SLOW)
     world.write(2)
@@ -231,11 +277,17 @@ def test_a_group_is_stuck_on_a_record(cluster_of, how):
     assert reached
     world.finds()
     world.run(105)
-    (stuck,) = world.finds("group_stuck")
-    assert stuck.problem.startswith(f"group billing is stuck at offset {poison} of orders/0")
+    for _ in range(20):  # A member that has just started has not reported its record yet.
+        (stuck,) = world.finds("group_stuck")
+        if NOT_KNOWN not in stuck.problem:
+            break
+        assert "reset" not in stuck.command
+        world.run(1)
+    assert f"has held the record at offset {poison} of orders/0" in stuck.problem
     world.type(stuck.command)
     world.finds("group_stuck")  # That was the preview.
     world.type(f"{stuck.command} --yes")
+    assert world.complete(world.admin.group_offsets("billing"))[PAIR].offset >= poison + 1
     world.run(60)
     world.finds()
     assert world.complete(world.admin.describe_group("billing")).lag_records == 0
@@ -243,6 +295,7 @@ def test_a_group_is_stuck_on_a_record(cluster_of, how):
     world.wait(task.done)
 
 
+@proves("group_problem", "group describe")
 def test_a_group_subscribes_to_a_topic_that_is_missing(cluster_of):
     world = cluster_of(1)
 
@@ -257,12 +310,14 @@ def test_a_group_subscribes_to_a_topic_that_is_missing(cluster_of):
     world.complete(world.admin.delete_topic("orders"))
     (missing,) = world.finds("group_problem")
     assert "subscribes to orders, which does not exist" in missing.problem
-    world.type(missing.command)
+    (member,) = world.complete(world.admin.describe_group("billing")).members
+    assert re.search(rf"{member.client_id} +{member.client_host}", world.type(missing.command))
     task.cancel()
     world.wait(task.done)
 
 
 @pytest.mark.parametrize("setting", ["retention.ms=1h", "retention.bytes=16KiB"])
+@proves("group_near_retention", "topic alter")
 def test_a_lag_is_near_retention(cluster_of, setting):
     world = cluster_of(1)
     now_ms = world.connection["environment"].clock.wall_ms()
@@ -276,6 +331,7 @@ def test_a_lag_is_near_retention(cluster_of, setting):
     assert world.findings() == []
 
 
+@proves("group_missed_records", "group reset")
 def test_records_were_deleted_before_a_group_read_them(cluster_of):
     world = cluster_of(1)
     offsets = world.write(5)
@@ -284,9 +340,11 @@ def test_records_were_deleted_before_a_group_read_them(cluster_of):
     (missed,) = world.finds("group_missed_records")
     assert missed.problem.startswith("group billing missed up to 3 records")
     world.type(f"{missed.command} --yes")
+    assert world.complete(world.admin.group_offsets("billing"))[PAIR].offset == offsets[3]
     assert world.findings() == []
 
 
+@proves("queue_paused", "queue alter")
 def test_a_queue_is_paused(cluster_of):
     world = cluster_of(1)
     world.complete(world.admin.create_queue("work", topic="orders", settings={"paused": "true"}))
@@ -295,23 +353,7 @@ def test_a_queue_is_paused(cluster_of):
     world.finds()
 
 
-def test_a_queue_has_dead_letters(cluster_of):
-    world = cluster_of(1)
-    world.complete(world.admin.create_queue("work", topic="orders"))
-    world.write(2)
-
-    async def reject():
-        async with world.client.queue("work") as queue:
-            await queue.reject(await queue.receive(2, timeout_ms=5_000))
-
-    world.complete(reject())
-    (dead,) = world.finds("dead_letters")
-    assert dead.problem == "queue work has 2 dead letters"
-    world.finds("dead_letters")  # Counting them redrives none.
-    world.type(f"{dead.command} --yes")
-    world.finds()
-
-
+@proves("queue_without_workers", "queue delete")
 def test_a_queue_has_no_workers(cluster_of):
     world = cluster_of(1, **SLOW)
     world.complete(world.admin.create_queue("work", topic="orders"))
@@ -322,12 +364,53 @@ def test_a_queue_has_no_workers(cluster_of):
     world.finds()
 
 
+@proves("queue_problem", "queue describe", "queue alter")
 def test_the_topic_of_a_queue_is_gone(cluster_of):
     world = cluster_of(1)
     world.complete(world.admin.create_queue("work", topic="orders"))
     world.complete(world.admin.delete_topic("orders"))
     (gone,) = world.finds("queue_problem")
     assert gone.problem == "queue work: topic orders does not exist"
-    world.type(gone.command)
-    world.type("streamlog topic create orders")
+    assert "topic orders does not exist" in world.type(gone.command)
+    world.type("streamlog topic create other")
+    world.type("streamlog queue alter work --topic other --unbind orders --yes")
     world.finds()
+
+
+@proves("queue_paused", "queue alter")
+def test_the_breaker_of_a_queue_has_tripped(cluster_of):
+    world = cluster_of(1)
+    settings = {"breaker.pause.ms": "1h", "backoff.ms": 0}
+    world.complete(world.admin.create_queue("work", topic="orders", settings=settings))
+    world.write(100)
+    queue = world.client.queue("work")
+    world.complete(queue.nack(world.complete(queue.receive(100, timeout_ms=5_000))))
+    (paused,) = world.finds("queue_paused")
+    assert world.complete(queue.receive(1, timeout_ms=2_000)) == []
+    world.type(paused.command)
+    assert len(world.complete(queue.receive(1, timeout_ms=2_000))) == 1
+    world.finds()
+
+
+@proves("dead_letters", "queue dlq list", "queue dlq redrive", "queue dlq purge")
+def test_a_queue_has_dead_letters(cluster_of):
+    world = cluster_of(1)
+    world.complete(world.admin.create_queue("work", topic="orders"))
+    world.write(2)
+    queue = world.client.queue("work")
+
+    def reject_both():
+        messages = world.complete(queue.receive(2, timeout_ms=5_000))
+        world.complete(queue.reject(messages, "no stamp"))
+        (dead,) = world.finds("dead_letters")
+        assert dead.problem == "queue work has 2 dead letters"
+        return dead
+
+    dead = reject_both()
+    world.finds("dead_letters")  # Counting them redrives none.
+    assert world.follow(dead, "queue dlq list").count("no stamp") == 2
+    world.type(f"{dead.command} --yes")
+    world.finds()
+    world.follow(reject_both(), "queue dlq purge", "work --yes")
+    world.finds()
+    assert world.complete(queue.receive(2, timeout_ms=1_000)) == []

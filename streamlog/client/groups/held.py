@@ -1,0 +1,50 @@
+"""Tells the coordinator, in each heartbeat, which records the application is slow to finish.
+
+Operators use this to learn which record a consumer hangs on. Only records that were in hand at two
+heartbeats in a row are reported, so a consumer that keeps up sends nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import islice
+from typing import Final, Protocol, runtime_checkable
+
+from streamlog.client.groups.member import Hold
+from streamlog.client.records import TopicPartition
+from streamlog.v1 import group_service_pb2 as pb
+
+REPORTED_MAX: Final = 32
+"""A coordinator keeps this many entries."""
+
+
+@runtime_checkable
+class Holder(Protocol):
+    """A part of the client that knows what the application is working on."""
+
+    def unfinished(self) -> Mapping[TopicPartition, range]:
+        """Return, for each partition, the first offsets that were begun and are not finished."""
+        ...
+
+
+class HeldReport:
+    """Compares what is in hand at one heartbeat with what was in hand at the one before."""
+
+    def __init__(self) -> None:
+        self._before: Mapping[TopicPartition, range] = {}
+
+    def next(self, holder: object, owned: Mapping[TopicPartition, Hold]) -> list[pb.HeldRecords]:
+        """Return the entries for a heartbeat. There are none unless `holder` is a `Holder`."""
+        now = holder.unfinished() if isinstance(holder, Holder) else {}
+        before, self._before = self._before, now
+        lasting = (
+            pb.HeldRecords(
+                topic_id=owned[pair].partition[0],
+                partition=pair.partition,
+                start_offset=offsets.start,
+                end_offset=offsets.stop,
+            )
+            for pair, offsets in now.items()
+            if before.get(pair) == offsets and pair in owned
+        )
+        return list(islice(lasting, REPORTED_MAX))

@@ -1,0 +1,149 @@
+"""Decides whether a consumer group is stuck, and which record, if any, is known to be the cause.
+
+The doctor, the console and `streamlog group describe` all use this module, so they agree.
+
+Lag does not say which record a consumer hangs on. A member that hangs in one partition leaves all
+its other partitions waiting too, and its last commit may be many records old. The only evidence is
+the member's own report of the records that it holds (`GroupMember.held`).
+
+Invariant: skipping is offered only if it drops exactly one record, and the member holds that record.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from streamlog.model.text import duration_text
+
+if TYPE_CHECKING:
+    from streamlog.client import GroupDescription, GroupPartitionLag, HeldRecords
+
+STUCK_MS: Final = 300_000
+"""A partition is stuck when a record has waited this long, and nothing was committed meanwhile."""
+RESTART_MS: Final = 60_000
+"""Consumers get this much time to come back and to make their first commit."""
+NO_PROGRESS: Final = "no_progress"
+NOT_KNOWN: Final = "it is not known which record, if any, is the cause"
+
+
+@dataclass(frozen=True, slots=True)
+class Holding:
+    """Records that a member reports as unfinished."""
+
+    member_id: str
+    records: HeldRecords
+    is_next: bool
+    """They begin with the first record that the group has not committed."""
+    is_cause: bool
+    """The group is stuck, and these records are the reason."""
+
+    @property
+    def is_one_record(self) -> bool:
+        """Whether the member took a single record, rather than a batch."""
+        return self.records.end_offset - self.records.start_offset == 1
+
+    @property
+    def can_skip(self) -> bool:
+        """Whether a reset to `records.end_offset` drops the cause and no other record."""
+        return self.is_cause and self.is_one_record and self.is_next
+
+    @property
+    def text(self) -> str:
+        """A clause that says who holds what."""
+        held = self.records
+        what = f"the record at offset {held.start_offset}"
+        if not self.is_one_record:
+            what = f"the records at offsets {held.start_offset} to {held.end_offset - 1}"
+        lasting = f" for {duration_text(held.for_ms)}" if held.for_ms else ""
+        return f"member {self.member_id} has held {what} of {held.topic}/{held.partition}{lasting}"
+
+    @property
+    def why_not_skip(self) -> str:
+        """A sentence that says why skipping is not offered. It is empty if `can_skip`."""
+        if not self.is_one_record:
+            return "The member took them together, so it is not known which one it is working on."
+        if not self.is_cause:
+            return "The member may only be slow."
+        if not self.is_next:
+            return "Skipping it could also drop earlier records, which the group has not committed."
+        return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Stall:
+    """What stands still in a group. All fields are empty for a group that keeps up."""
+
+    partitions: tuple[GroupPartitionLag, ...]
+    """The stuck partitions, the one with the oldest unread record first."""
+    member_ids: frozenset[str]
+    """The members that are stuck."""
+    holdings: tuple[Holding, ...]
+    """What members hold, the causes first, then the longest held."""
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether somebody has to act."""
+        return bool(self.member_ids)
+
+    @property
+    def cause(self) -> Holding | None:
+        """The records that the group is stuck on, or None if they are not known."""
+        return next((each for each in self.holdings if each.is_cause), None)
+
+
+def stall_of(group: GroupDescription, now_ms: int) -> Stall:
+    """Judge a group that was described with its lag. `now_ms` is the Unix time in milliseconds."""
+    idle = {each.member_id for each in group.findings if each.kind == NO_PROGRESS}
+    stuck = {(e.topic, e.partition): e for e in _stuck_partitions(group, idle, now_ms)}
+    lags = {(each.topic, each.partition): each for each in group.partitions}
+    holdings = []
+    for member in group.members:
+        for reported in member.held:
+            lag = lags.get((reported.topic, reported.partition))
+            if lag is None or lag.member_id != member.member_id:
+                continue
+            # A report is one heartbeat old, so a commit or a reset may have overtaken it.
+            first = _first_unread(lag)
+            held = replace(reported, start_offset=max(reported.start_offset, first or 0))
+            if held.start_offset >= held.end_offset:
+                continue
+            is_next = first == held.start_offset
+            is_cause = (
+                member.member_id in idle
+                or held.for_ms >= STUCK_MS
+                or (is_next and (held.topic, held.partition) in stuck)
+            )
+            holdings.append(Holding(member.member_id, held, is_next, is_cause))
+    holdings.sort(key=lambda each: (not each.is_cause, -each.records.for_ms))
+    owners = {each.member_id for each in stuck.values()}
+    return Stall(
+        tuple(sorted(stuck.values(), key=lambda each: -(each.lag_seconds or 0))),
+        frozenset(idle | owners | {each.member_id for each in holdings if each.is_cause}),
+        tuple(holdings),
+    )
+
+
+def _stuck_partitions(
+    group: GroupDescription, idle: set[str], now_ms: int
+) -> list[GroupPartitionLag]:
+    """Return those whose owner hangs, or starts and fails again and again."""
+    joined = {each.member_id: each.joined_at_ms for each in group.members}
+    joins = [each.at_ms for each in group.rebalances if each.cause == "member_joined"]
+    stuck = []
+    for each in group.partitions:
+        if not each.lag_records or each.committed is None or each.member_id not in joined:
+            continue
+        committed_ms = each.committed.committed_at_ms
+        tried_ms = min([joined[each.member_id], *(at for at in joins if at > committed_ms)])
+        waited_ms = min((each.lag_seconds or 0) * 1_000, now_ms - committed_ms)
+        if each.member_id in idle or (waited_ms >= STUCK_MS and now_ms - tried_ms >= RESTART_MS):
+            stuck.append(each)
+    return stuck
+
+
+def _first_unread(lag: GroupPartitionLag) -> int | None:
+    """Return the offset of the first uncommitted record, which may follow control batches."""
+    if lag.end_offset is None or lag.lag_records is None:
+        return None
+    return lag.end_offset - lag.lag_records

@@ -1,0 +1,44 @@
+"""The records that a member says it is working on, and for how long it has said so.
+
+This is the evidence by which operators learn which record a consumer hangs on. It is kept in memory
+with the member's stream, so a new coordinator learns it again from the next heartbeats.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final, NamedTuple
+
+HELD_MAX: Final = 32
+"""The number of entries that are kept for one member."""
+
+
+class Held(NamedTuple):
+    """A range of offsets in one partition. The end is exclusive."""
+
+    topic_id: int
+    partition: int
+    start_offset: int
+    end_offset: int
+
+
+class HeldRecords:
+    """The last report of one member."""
+
+    def __init__(self) -> None:
+        self._since_ms: dict[Held, float] = {}
+        self._reported_ms = 0.0
+
+    def report(self, held: Iterable[Held], now_ms: float) -> None:
+        """Replace the last report. An entry that is repeated keeps its age."""
+        self._since_ms = {each: self._since_ms.get(each, now_ms) for each in islice(held, HELD_MAX)}
+        self._reported_ms = now_ms
+
+    def durations_ms(self) -> dict[Held, int]:
+        """Return the time between the first and the last report of each entry.
+
+        The time since the last report does not count: a member that has gone silent may have moved
+        on to another record.
+        """
+        return {each: int(self._reported_ms - at_ms) for each, at_ms in self._since_ms.items()}

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 CLUSTER: Final = "the cluster"
 TOPICS: Final = "topics"
+DEAD_LETTERS: Final = "the dead letters of"
 """Subjects of questions."""
 DEAD_LETTERS_MAX: Final = 100
 """Counted of one queue."""

@@ -26,7 +26,15 @@ from streamlog.client import (
     QueueUnknown,
     TopicUnknown,
 )
-from streamlog.doctor.facts import CLUSTER, DEAD_LETTERS_MAX, TOPICS, Cause, Facts, Gap
+from streamlog.doctor.facts import (
+    CLUSTER,
+    DEAD_LETTERS,
+    DEAD_LETTERS_MAX,
+    TOPICS,
+    Cause,
+    Facts,
+    Gap,
+)
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
 
 QUESTION_TIMEOUT_MS: Final = 5_000
@@ -136,7 +144,7 @@ class Survey:
         queues = await self.ask("queues", self.admin.list_queues) or ()
         count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
         names = [each.name for each in queues if each.totals.dead_letters]
-        return queues, await self.ask_each("the dead letters of", names, count)
+        return queues, await self.ask_each(DEAD_LETTERS, names, count)
 
     async def _rights(self, cluster: ClusterDescription | None) -> str:
         """Who asks. Lists leave out silently what a user may not see, so that is noted here."""

@@ -20,7 +20,7 @@ import typer.main
 from typer.testing import CliRunner
 
 from streamlog.cli.main import build
-from streamlog.doctor import checks
+from streamlog.doctor import Finding, checks
 from tests.fakes.cli_shell import Shell
 
 ROOT = Path(__file__).parents[2]
@@ -39,7 +39,7 @@ def proves(check: str, *commands: str):
             with (
                 _spy(CliRunner, "invoke") as invoked,
                 _spy(Shell, "run") as started,
-                mock.patch.object(checks, "Finding", wraps=checks.Finding) as found,
+                mock.patch.object(checks, "Finding", wraps=Finding) as found,
             ):
                 test(*arguments, **options)
             lines = [list(words) for _, words in invoked] + [list(words) for words in started]
@@ -95,7 +95,7 @@ def printable_commands() -> set[tuple[str, str]]:
 @functools.cache
 def _definitions(module: str) -> dict[str, ast.stmt]:
     """Return the top-level statements of a module of the doctor, by the names that they bind."""
-    path, named = ROOT / f"{module.replace('.', '/')}.py", {}
+    path, named = ROOT / f"{module.replace('.', '/')}.py", dict[str, ast.stmt]()
     is_doctor = module.startswith("streamlog.doctor.") and path.exists()
     for node in ast.parse(path.read_text()).body if is_doctor else ():
         match node:

@@ -8,6 +8,7 @@ import os
 import shlex
 import signal
 import zipfile
+from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 
@@ -29,8 +30,10 @@ from streamlog.client import (
     TopicPartition,
 )
 from streamlog.client.sync import Client
+from streamlog.doctor.survey import Survey
 from tests.fakes.cli_shell import dev
-from tests.fakes.node_processes import until
+from tests.fakes.doctor_commands import proves
+from tests.fakes.node_processes import NodeProcess, free_addresses, until
 
 SECRET = "pl4nted"
 
@@ -108,16 +111,64 @@ def test_a_fresh_dev_cluster_does_not_alarm_and_a_dying_one_is_reported(tmp_path
     assert parts["logs/1-node-2.log"] == Path("dev/node-2.log").read_text()
 
 
+@proves("certificate_expiring", "certs renew")
+@proves("certificate_expired", "certs renew")
 def test_a_certificate_is_about_to_expire(closed, as_admin, monkeypatch):
     finds([], **as_admin)
     directory.renew(closed.certs, timedelta(minutes=10))
     (due,) = finds(["certificate_expiring"], **as_admin)
     assert due["problem"].startswith("a certificate of node 1 expires in")
+    begin = Survey.__init__  # The doctor's clock is set ahead, so that it can still connect.
+    monkeypatch.setattr(Survey, "__init__", lambda it, admin, at: begin(it, admin, at + 3_600_000))
+    (expired,) = finds(["certificate_expired"], **as_admin)
+    assert expired["command"] == due["command"]
     monkeypatch.chdir(closed.directory)
     assert typed(due["command"]).exit_code == 0
     finds([], **as_admin)
 
 
+@proves("cluster_open", "certs init")
+def test_the_first_step_to_secure_a_cluster_leads_to_the_second(tmp_path):
+    addresses = free_addresses(1)
+    there = {"STREAMLOG_BOOTSTRAP": addresses[0]}
+    certs = (f"--certs-dir={tmp_path}/certs/node-1", "--peer-tls=optional", "--bind-protocol=grpc")
+    for options, step in (((), "streamlog certs init"), (certs, "peer.tls = required")):
+        node = NodeProcess(tmp_path, 1, addresses, *options)
+        node.start()
+        try:
+            node.until_healthy()
+            assert step in finds(["cluster_open"], **there)[0]["remedy"]
+        finally:
+            node.stop()
+        if not options:
+            assert typed("streamlog certs init certs --node 1=127.0.0.1").exit_code == 0
+
+
+def test_dead_letters_that_a_user_may_not_read_get_no_command_that_would_not_help(closed, as_admin):
+    files.write(Path("password"), b"of the counter", files.PRIVATE)
+    counter = as_admin | {"STREAMLOG_USER": "counter", "STREAMLOG_PASSWORD_FILE": "password"}
+    with Client(closed.bootstrap, security=closed.security) as client:
+        admin = client.admin()
+        admin.create_user("counter", "of the counter")
+        admin.create_topic("mails", partitions=1)
+        admin.create_queue("mails", topic="mails")
+        client.producer().send("mails", b"")
+        queue = client.queue("mails")
+        queue.reject(queue.receive(1, timeout_ms=60_000))
+        finds(["dead_letters"], **as_admin)
+        printed = typed(f"streamlog doctor -b {closed.bootstrap} -o json", **as_admin).stdout
+        assert f"(STREAMLOG_BOOTSTRAP={closed.bootstrap} streamlog queue dlq list" in printed
+        typed(finds(["not_permitted"], **counter)[0]["command"], **as_admin)
+        (left,) = finds(["not_permitted"], **counter)
+        assert ("dead letters of mails" in left["problem"], left["command"]) == (True, "")
+        admin.alter_access(
+            put=[Acl("User:counter", Operation.READ, ResourceType.TOPIC, "mails.dlq")]
+        )
+        finds(["dead_letters"], **counter)
+        admin.delete_queue("mails")
+
+
+@proves("not_permitted", "acl allow")
 def test_what_a_user_may_not_see_is_not_told_as_well(closed, as_admin, tmp_path):
     files.write(tmp_path / "password", b"of the watcher", files.PRIVATE)
     watcher = as_admin | {"STREAMLOG_USER": "watcher", "STREAMLOG_PASSWORD_FILE": "password"}
@@ -178,7 +229,10 @@ def test_a_bundle_has_no_secret_and_no_record(closed, as_admin):
         assert each in everything
     assert Path("b.zip").stat().st_mode & 0o777 == 0o600
     stored = [path for path in closed.data_directories[0].rglob("*") if path.is_file()]
-    with_records = [path for path in stored if secret in path.read_bytes()]
+    with_records = []
+    for path in stored:
+        with suppress(FileNotFoundError):  # The node has replaced a checkpoint meanwhile.
+            with_records += [path] * (secret in path.read_bytes())
     assert with_records
     for path in with_records:
         with pytest.raises(CommandFailed, match="is not text"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 import sys
@@ -24,6 +25,7 @@ from streamlog.doctor import Finding, Severity, diagnose
 WIDTH_MAX: Final = 110
 _COLORS: Final = {Severity.CRITICAL: "red", Severity.WARNING: "yellow", Severity.NOTICE: "cyan"}
 _INDENT: Final = " " * 10
+_MENTIONED_COMMAND: Final = re.compile(r"(?<=[ (])(?=streamlog [a-z])")
 
 
 def doctor(
@@ -56,7 +58,7 @@ def doctor(
         for option, variable in (("bootstrap", BOOTSTRAP_VARIABLE), ("profile", PROFILE_VARIABLE))
         if context.params[option]
     )
-    findings = [replace(f, command=f.command and variables + f.command) for f in findings]
+    findings = [_addressed(each, variables) for each in findings]
     if output is Output.JSON:
         show_json([asdict(each) for each in findings])
     else:
@@ -65,6 +67,15 @@ def doctor(
         typer.echo(report(findings, where, min(columns, WIDTH_MAX), colored=True))
     if any(each.severity.is_at_least(fail_on) for each in findings):
         raise typer.Exit(EXIT_FAILED)
+
+
+def _addressed(finding: Finding, variables: str) -> Finding:
+    """Put the variables before the finding's command, and before each command in its remedy."""
+    return replace(
+        finding,
+        remedy=_MENTIONED_COMMAND.sub(lambda _: variables, finding.remedy),
+        command=finding.command and variables + finding.command,
+    )
 
 
 def report(findings: Sequence[Finding], where: str, width: int, *, colored: bool) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.doctor.facts import CLUSTER, Cause, Facts
+from streamlog.doctor.facts import CLUSTER, DEAD_LETTERS, Cause, Facts, Gap
 from streamlog.doctor.finding import Symptom, command, first_of
 from streamlog.model.access.entries import USER
 
@@ -32,17 +32,28 @@ def login_refused(facts: Facts) -> Iterator[Symptom]:
 
 def not_permitted(facts: Facts) -> Iterator[Symptom]:
     """The user may not see everything."""
-    if denied := [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]:
+    denied = [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]
+    if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS)]:
         user = facts.principal.removeprefix(USER)
         yield Symptom(
-            f"not checked for lack of rights: {first_of(gap.subject for gap in denied)}"
-            f" ({denied[0].detail})",
+            _unchecked(undescribed),
             "An administrator can let this user describe the cluster, all topics and all groups."
-            " Counting dead letters also takes the right to read their topic.",
+            " An ACL that denies this must be removed, because it overrides one that allows it.",
             command("acl allow --cluster", user, operation="describe", topic="*", group="*")
             if user
             else "",
         )
+    if unread := [gap for gap in denied if gap.subject.startswith(DEAD_LETTERS)]:
+        yield Symptom(
+            _unchecked(unread),
+            "Dead letters are counted by reading them. An administrator can let this user read the"
+            " dead-letter topic.",
+        )
+
+
+def _unchecked(denied: list[Gap]) -> str:
+    subjects = first_of(gap.subject for gap in denied)
+    return f"not checked for lack of rights: {subjects} ({denied[0].detail})"
 
 
 def not_checked(facts: Facts) -> Iterator[Symptom]:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from streamlog.doctor.facts import Facts
 from streamlog.doctor.finding import Symptom, command, nodes_named
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.text import size_text
+
+if TYPE_CHECKING:
+    from streamlog.client import NodeDescription
 
 FREE_BYTES_MIN: Final = 256 * MIB
 FREE_SHARE_MIN: Final = 0.1
@@ -18,8 +21,9 @@ NODES_FOR_A_FAILURE: Final = 3
 _DISK_FULL: Final = ("disk_full",)
 _CLOCKS: Final = ("clock_wrong", "clocks_disagree")
 _MAKE_ROOM: Final = (
-    "Add space, or find the largest topics and shorten them: streamlog topic trim, or a lower"
-    " retention.ms or retention.bytes. Never delete files in the data directory."
+    "Add space, or delete old records of the largest topics, which the command lists: lower their"
+    " retention.ms or retention.bytes, or run streamlog topic trim TOPIC --before OFFSET. Never"
+    " delete files in the data directory."
 )
 
 
@@ -85,8 +89,7 @@ def clock_wrong(facts: Facts) -> Iterator[Symptom]:
         if name in _CLOCKS:
             yield Symptom(
                 problem,
-                "Switch NTP on where the clock is wrong (timedatectl set-ntp true). The node needs"
-                " no restart.",
+                "Switch NTP on where the clock is wrong. The node needs no restart.",
             )
 
 
@@ -144,10 +147,23 @@ def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
         elif node.condition == "draining":
             yield Symptom(
                 f"node {node.node_id} is being drained, or was",
-                f"Once it is empty, remove it (streamlog node remove {node.node_id}); or take it"
-                " back into service.",
+                f"Once it is empty, {_removal(facts, node)}. Or take it back into service, which"
+                " the command does.",
                 command("node undrain", node.node_id),
             )
+
+
+def _removal(facts: Facts, node: NodeDescription) -> str:
+    """Return the steps that remove an empty node. A controller must first be succeeded."""
+    removal = f"remove it ({command('node remove', node.node_id)})"
+    if not node.controller:
+        return removal
+    controllers = [each.node_id for each in facts.nodes if each.controller]
+    spare = [node_id for node_id in active_nodes(facts) if node_id not in controllers]
+    others = sorted([*(each for each in controllers if each != node.node_id), *spare[:1]])
+    if not others:
+        return f"and another node is the controller, {removal}"
+    return f"name other controllers ({command('cluster controllers', *others)}) and {removal}"
 
 
 def version_not_raised(facts: Facts) -> Iterator[Symptom]:

@@ -25,8 +25,8 @@ def partitions_without_leader(facts: Facts) -> Iterator[Symptom]:
     yield Symptom(
         f"{counted(count, 'partition')} without a leader" + (f": {names}" if names else ""),
         _start_nodes(facts, "An election takes seconds; look again.")
-        + " If a majority of the disks is gone for good, streamlog partition force-recover goes on"
-        " with what is left.",
+        + " If a majority of the disks is gone for good, continue with a replica that is left:"
+        " streamlog partition force-recover TOPIC PARTITION --node ADDRESS",
         command("cluster partitions --leaderless"),
     )
 
@@ -76,8 +76,9 @@ def replicas_lost(facts: Facts) -> Iterator[Symptom]:
         if names := [f"{each.topic}/{each.partition}" for each in node.replicas if each.lost]:
             yield Symptom(
                 f"node {node.node_id} has {counted(len(names), 'lost replica')}: {first_of(names)}",
-                "New replicas take their places by themselves, unless the lost ones are the"
-                " majority: then see streamlog partition force-recover. Check the disk.",
+                "New replicas take their places by themselves, and the command lists those that are"
+                " being copied. A partition that has lost a majority has no leader, which is a"
+                " finding of its own. Check the disk.",
                 command("partition moves"),
             )
 

@@ -35,8 +35,8 @@ def _due(facts: Facts) -> list[tuple[int, int]]:
 def _renew(problem: str) -> Symptom:
     return Symptom(
         problem,
-        "Renew it in the directory that streamlog certs init made (here: certs), or with your own"
-        " CA, and copy the files to the node's certs.dir. The node needs no restart.",
+        "Renew it in the directory that holds the cluster's CA (here: certs), or with your own CA,"
+        " and copy the files to the node's certs.dir. The node needs no restart.",
         command("certs renew", "certs"),
     )
 

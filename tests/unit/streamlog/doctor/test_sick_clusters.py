@@ -9,7 +9,7 @@ import re
 import pytest
 
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES
-from streamlog.client import ClientError
+from streamlog.client import ClientError, Security
 from streamlog.cluster import membership_rules
 from streamlog.doctor import Severity
 from streamlog.doctor.protection import Protection
@@ -17,6 +17,7 @@ from streamlog.doctor.stalls import NOT_KNOWN
 from streamlog.doctor.survey import TOTAL_TIMEOUT_MS
 from streamlog.model.cluster_version import ACCESS
 from streamlog.model.node_security import NodeSecurity
+from tests.fakes.closed_world import acl
 from tests.fakes.doctor_commands import proves
 
 PAIR = ("orders", 0)
@@ -364,7 +365,7 @@ def test_a_queue_has_no_workers(cluster_of):
     world.finds()
 
 
-@proves("queue_problem", "queue describe", "queue alter")
+@proves("queue_problem", "queue describe")
 def test_the_topic_of_a_queue_is_gone(cluster_of):
     world = cluster_of(1)
     world.complete(world.admin.create_queue("work", topic="orders"))
@@ -372,9 +373,29 @@ def test_the_topic_of_a_queue_is_gone(cluster_of):
     (gone,) = world.finds("queue_problem")
     assert gone.problem == "queue work: topic orders does not exist"
     assert "topic orders does not exist" in world.type(gone.command)
-    world.type("streamlog topic create other")
-    world.type("streamlog queue alter work --topic other --unbind orders --yes")
+    world.type("streamlog topic create orders")
     world.finds()
+
+
+@proves("queue_problem", "queue alter")
+def test_the_owner_of_a_queue_has_lost_a_permission(cluster_of):
+    world = cluster_of(1, authentication="optional")
+    keys = {}
+    for user in ("ada", "bob"):
+        world.complete(world.admin.create_user(user, None))
+        allowed = [acl(user, f"ALL {kind}") for kind in ("topic", "group", "cluster")]
+        world.complete(world.admin.alter_access(put=allowed))
+        keys[user] = Security(token=world.complete(world.admin.create_api_key(user)).token)
+    world.connection["security"] = keys["bob"]
+    world.type("streamlog queue create work --topic orders")
+    world.complete(world.admin.alter_access(remove=[acl("bob", "ALL topic")]))
+    world.write()
+    (held,) = world.finds("queue_problem")
+    assert "streamlog queue alter with --take-ownership" in held.remedy
+    world.connection["security"] = keys["ada"]
+    world.type("streamlog queue alter work --take-ownership")
+    world.finds()
+    assert world.type("streamlog queue receive work --timeout 5").startswith("x")
 
 
 @proves("queue_paused", "queue alter")

@@ -5,8 +5,10 @@ import json
 from streamlog.client import Client, Security
 from streamlog.doctor import diagnose
 from tests.fakes.closed_world import PASSWORD, acl
+from tests.fakes.doctor_commands import proves
 
 
+@proves("queue_near_retention", "queue alter")
 def test_a_queue_is_near_its_retention(cluster_of):
     world = cluster_of(1, retention_check_ms=500)
     world.complete(world.admin.alter_topic("orders", config={"retention.ms": "20s"}))
@@ -23,6 +25,7 @@ def test_a_queue_is_near_its_retention(cluster_of):
     assert (described.backlog >= 3, described.totals.deleted) == (True, 0)
 
 
+@proves("queue_without_owner", "queue alter")
 def test_a_queue_has_no_owner(cluster_of):
     world = cluster_of(1, authentication="optional")
     world.complete(world.admin.create_queue("work", topic="orders"))

@@ -91,6 +91,7 @@ if TYPE_CHECKING:
     from streamlog.client.queues.bindings import Binding, HeaderCondition
     from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter
     from streamlog.client.queues.message import Message
+    from streamlog.client.queues.peek import PeekedMessage
     from streamlog.client.queues.queue import Queue
     from streamlog.client.queues.schedule import ScheduledMessage, SchedulePage
     from streamlog.client.reading import Reading, ReadingProgress
@@ -167,6 +168,7 @@ __all__ = [
     "PartitionAssignment",
     "PartitionDescription",
     "PartitionMove",
+    "PeekedMessage",
     "PermissionDenied",
     "PositionReset",
     "PositionUnknown",
@@ -223,6 +225,7 @@ _LOADED_LATE: Final = (
     ".operate.operations",
     ".queues.bindings",
     ".queues.admin",
+    ".queues.peek",
     ".queues.dead_letter",
     ".queues.schedule",
     ".splits",

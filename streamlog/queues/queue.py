@@ -35,6 +35,7 @@ from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
 from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
+from streamlog.queues.peek import oldest_messages
 from streamlog.queues.redrive import Redrive, as_delivered
 from streamlog.queues.status import Status
 from streamlog.queues.topics import bounds_of, ends_of, require_topics
@@ -297,6 +298,12 @@ class Queue:
             self._queue.move(partition, (end,) * limits.PRIORITIES)
         await self._commit()
         return pb.AlterQueueResponse(definition=after)
+
+    async def peek(self, request: pb.PeekRequest) -> pb.PeekResponse:
+        """Return the oldest messages without delivering them."""
+        topics = self.topics  # The caller's permissions were checked for these.
+        await self._catch_up()
+        return await oldest_messages(self._queue, self._logs, topics, request.max_messages)
 
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
         """See the proto file."""

@@ -79,6 +79,7 @@ _METHODS: Final = {
     "Settle": _Method(
         pb.SettleRequest, lambda queue, asked, _: queue.settle(asked), reads_topics=True
     ),
+    "Peek": _Method(pb.PeekRequest, lambda queue, asked, _: queue.peek(asked), reads_topics=True),
 }
 
 

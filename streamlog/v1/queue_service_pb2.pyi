@@ -382,3 +382,25 @@ class ResolveDeadLettersResponse(_message.Message):
     taken: int
     resolved: int
     def __init__(self, taken: _Optional[int] = ..., resolved: _Optional[int] = ...) -> None: ...
+
+class PeekRequest(_message.Message):
+    __slots__ = ("queue", "max_messages")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    max_messages: int
+    def __init__(self, queue: _Optional[str] = ..., max_messages: _Optional[int] = ...) -> None: ...
+
+class PeekedMessage(_message.Message):
+    __slots__ = ("message", "state")
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    message: QueueMessage
+    state: str
+    def __init__(self, message: _Optional[_Union[QueueMessage, _Mapping]] = ..., state: _Optional[str] = ...) -> None: ...
+
+class PeekResponse(_message.Message):
+    __slots__ = ("messages",)
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedCompositeFieldContainer[PeekedMessage]
+    def __init__(self, messages: _Optional[_Iterable[_Union[PeekedMessage, _Mapping]]] = ...) -> None: ...

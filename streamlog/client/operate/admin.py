@@ -46,6 +46,7 @@ from streamlog.client.operate.operations import (
 )
 from streamlog.client.operate.views import view
 from streamlog.client.queues.admin import QueueOperations
+from streamlog.client.queues.peek import PeekOperations
 from streamlog.client.queues.redrive import DeadLetterOperations
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
@@ -271,6 +272,7 @@ class Admin(
     QueueOperations,
     DeadLetterOperations,
     MetricOperations,
+    PeekOperations,
 ):
     """Administers topics, consumer groups, access and the cluster; an asynchronous context manager.
 

@@ -1,0 +1,54 @@
+"""Shows the oldest messages of a queue without delivering them.
+
+Invariant: this module only reads the dispatcher. It grants no lease, counts no delivery, and leaves
+the order of messages as it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from itertools import islice
+from typing import Final
+
+from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
+from streamlog.queues.core.definition import check_range
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher
+from streamlog.queues.core.state import DELAYED, LEASED, READY, Delivery, Message
+from streamlog.queues.logs import Logs
+from streamlog.queues.redrive import as_delivered
+from streamlog.v1 import queue_service_pb2 as pb
+
+_STATES: Final = {READY: "ready", LEASED: "leased", DELAYED: "delayed"}
+
+
+async def oldest_messages(
+    queue: Dispatcher, logs: Logs, topics: Collection[str], count: int
+) -> pb.PeekResponse:
+    """Return up to `count` open messages that come from `topics`, which the caller may read.
+
+    Messages whose records were deleted are left out. Raises StreamlogError.
+    """
+    check_range("max_messages", count, 0, RECEIVE_MESSAGES_MAX)
+    messages, deliveries, room = list[Message](), list[Delivery](), RECEIVE_BYTES
+    for id_, message in islice(queue.open.messages.items(), count or 1):
+        if (room := room - message.size_bytes) < 0 and messages:
+            break
+        messages.append(message)
+        deliveries.append(queue.open.delivery(id_))
+    records, response = await logs.records(messages), pb.PeekResponse()
+    for message, delivery, record in zip(messages, deliveries, records, strict=True):
+        if record is None or (topic := logs.view.topic_by_id(message.topic_id)) is None:
+            continue
+        name, partition, offset, original = as_delivered(queue, topic.name, message, record)
+        if name in topics:
+            shown = pb.QueueMessage(
+                topic=name,
+                partition=partition,
+                offset=offset,
+                timestamp_ms=message.timestamp_ms,
+                record=original,
+                deliveries=delivery.attempts,
+                first_delivered_at_ms=delivery.first_at_ms,
+            )
+            response.messages.add(message=shown, state=_STATES.get(delivery.phase, "dead"))
+    return response

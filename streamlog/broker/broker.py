@@ -99,6 +99,7 @@ class Broker:
         self.group_watch = group_watch
         """To be looked at."""
         self._history = history
+        self.queue_sampler = history.queue_sampler
         self._settings = settings
         self._tasks = tasks
         self._metadata = metadata
@@ -130,6 +131,7 @@ class Broker:
         await self.group_watch.round()
         if (report := self.group_watch.latest) is not None:
             self._history.surveyed(report.groups, self._settings.now.groups_survey_ms)
+        await self._history.survey_queues(self._settings.now.groups_survey_ms)
 
     async def stop(self) -> None:
         """Take no more calls; streams end with the listener."""

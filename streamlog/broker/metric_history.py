@@ -1,5 +1,5 @@
-"""GetMetricHistory: the last hour of this node's traffic, and of the lag of the groups that it
-coordinates. In memory only: it begins anew with the process.
+"""GetMetricHistory: the last hour of this node's traffic, and of the groups and queues that it
+coordinates. It is kept in memory only, so it starts empty with each process.
 
 Steps end at multiples of STEP_MS of the cluster's time, so those of all nodes line up. There is no
 timer: a step is closed by the first batch or question after its end, and a step without traffic is not
@@ -21,6 +21,7 @@ from typing import Final, Generic, TypeVar
 from replication.ports import Clock
 from streamlog.broker.groups.group_watch import GroupTotals
 from streamlog.broker.metadata import MetadataService
+from streamlog.broker.queue_samples import QUEUE, QueueSampler
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import admin_service_pb2 as pb
@@ -35,7 +36,7 @@ TRAFFIC: Final = ("records_in", "bytes_in", "records_out", "bytes_out")
 LAG: Final = ("lag_records", "lag_seconds")
 
 Row = Sequence[float]
-"""A value for each name of TRAFFIC, or of LAG."""
+"""A value for each name of TRAFFIC, of LAG, or of QUEUE."""
 KeyT = TypeVar("KeyT", int, str)
 
 _IDLE: Final = (0,) * len(TRAFFIC)
@@ -68,24 +69,26 @@ class _Traffic:
 
 
 @dataclass(frozen=True, slots=True)
-class _Lags:
-    """They hold from `time_ms` until newer ones come, or `until_ms`."""
+class _Sample:
+    """Rows of groups or of queues, which hold from `time_ms` until newer ones come or `until_ms`."""
 
     time_ms: int
     until_ms: int
-    groups: _Table[str]
+    rows: _Table[str]
 
 
 class MetricHistory:
     """Of one node.
 
-    Invariant: `_traffic` and `_lags` are in the order of their times, one for a step at most.
+    Invariant: `_traffic`, `_lags` and `_queues` are in the order of their times, one for a step at most.
     """
 
     def __init__(self, metadata: MetadataService, view: ClusterView, clock: Clock) -> None:
         self._metadata, self._view, self._clock = metadata, view, clock
         self._traffic: deque[_Traffic] = deque(maxlen=STEPS_MAX)
-        self._lags: deque[_Lags] = deque(maxlen=STEPS_MAX + 1)
+        self._lags: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
+        self._queues: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
+        self.queue_sampler = QueueSampler(clock)
         self._first_ms = self._time_ms = clock.wall_ms() // STEP_MS * STEP_MS
         """Where the first step began, and the open one."""
         self._open: dict[int, list[int]] = {}
@@ -102,12 +105,19 @@ class MetricHistory:
 
     def surveyed(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
         """These are the groups that the node coordinates; it looks again after `interval_ms`."""
-        self._advance()
-        if self._lags and self._lags[-1].time_ms == self._time_ms:
-            self._lags.pop()
         rows = {str(each.group): (each.records, each.lag_ms / 1_000) for each in groups}
+        self._keep(self._lags, rows, interval_ms)
+
+    async def survey_queues(self, interval_ms: int) -> None:
+        """Measure the queues that the node coordinates. The next call comes after `interval_ms`."""
+        self._keep(self._queues, await self.queue_sampler.sample(), interval_ms)
+
+    def _keep(self, samples: deque[_Sample], rows: Mapping[str, Row], interval_ms: int) -> None:
+        self._advance()
+        if samples and samples[-1].time_ms == self._time_ms:
+            samples.pop()
         until_ms = self._time_ms + STEP_MS + 2 * interval_ms
-        self._lags.append(_Lags(self._time_ms, until_ms, _Table(rows, None)))
+        samples.append(_Sample(self._time_ms, until_ms, _Table(rows, None)))
 
     def _advance(self) -> None:
         time_ms = self._clock.wall_ms() // STEP_MS * STEP_MS
@@ -119,14 +129,17 @@ class MetricHistory:
             self._traffic.append(_Traffic(end_ms, node, _busiest(rows)))
         self._open, self._newest = {}, rows if end_ms == time_ms else {}
         self._time_ms, self._first_ms = time_ms, min(self._first_ms, time_ms)
-        for kept in (self._traffic, self._lags):
+        for kept in (self._traffic, self._lags, self._queues):
             while kept and kept[-1].time_ms > time_ms:  # The time was set back.
                 kept.pop()
 
     async def get(self, request: pb.GetMetricHistoryRequest) -> pb.GetMetricHistoryResponse:
         """Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
-        if bool(request.topic) + bool(request.group) + request.topic_rates > 1:
-            why = "give one of topic, group and topic_rates at most"
+        if (
+            bool(request.topic) + bool(request.group) + bool(request.queue) + request.topic_rates
+            > 1
+        ):
+            why = "give one of topic, group, queue and topic_rates at most"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         self._advance()
         if request.topic_rates:
@@ -134,7 +147,9 @@ class MetricHistory:
         end_ms = self._time_ms + STEP_MS
         times = range(max(self._first_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
         if request.group:
-            return _response(LAG, {at: self._lag(request.group, at) for at in times})
+            return _response(LAG, {at: _row_at(self._lags, request.group, at) for at in times})
+        if request.queue:
+            return _response(QUEUE, {at: _row_at(self._queues, request.queue, at) for at in times})
         topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
         rows: dict[int, Row | None] = dict.fromkeys(times, _IDLE)
         for step in self._traffic:
@@ -142,12 +157,6 @@ class MetricHistory:
                 row = step.node if topic_id is None else step.topics.get(topic_id)
                 rows[step.time_ms] = None if row is None else _per_second(row)
         return _response(TRAFFIC, rows)
-
-    def _lag(self, group: str, time_ms: int) -> Row | None:
-        count = bisect_right(self._lags, time_ms, key=attrgetter("time_ms"))
-        if count and time_ms <= (lags := self._lags[count - 1]).until_ms:
-            return lags.groups.get(group)
-        return None
 
     async def _topic_rates(self) -> pb.GetMetricHistoryResponse:
         response = pb.GetMetricHistoryResponse()
@@ -158,6 +167,13 @@ class MetricHistory:
                 rates = dict(zip(TRAFFIC, _per_second(row), strict=True))
                 response.topic_rates.add(topic=topic.name, **rates)
         return response
+
+
+def _row_at(samples: Sequence[_Sample], name: str, time_ms: int) -> Row | None:
+    count = bisect_right(samples, time_ms, key=attrgetter("time_ms"))
+    if count and time_ms <= (sample := samples[count - 1]).until_ms:
+        return sample.rows.get(name)
+    return None
 
 
 def _busiest(rows: Mapping[int, Row]) -> _Table[int]:

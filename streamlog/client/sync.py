@@ -209,6 +209,7 @@ class Admin(_Blocking, aio=aio_admin.Admin):
     describe_node = _waits(aio_admin.Admin.describe_node)
     describe_replicas = _waits(aio_admin.Admin.describe_replicas)
     describe_damage = _waits(aio_admin.Admin.describe_damage)
+    queue_history = _waits(aio_admin.Admin.queue_history)
     metric_history = _waits(aio_admin.Admin.metric_history)
     topic_rates = _waits(aio_admin.Admin.topic_rates)
     force_recover = _waits(aio_admin.Admin.force_recover)

@@ -39,6 +39,7 @@ class Queues:
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, logs, ports.random
         )
+        broker.queue_sampler.running = self.coordinators.running
         self.service = QueueService(node_id, view, self._calls, self.coordinators)
         broker.retention.gather_holds = Holds(view, self._calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)

@@ -505,14 +505,16 @@ class RebalanceResponse(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[PartitionAssignment, _Mapping]]] = ...) -> None: ...
 
 class GetMetricHistoryRequest(_message.Message):
-    __slots__ = ("topic", "group", "topic_rates")
+    __slots__ = ("topic", "group", "topic_rates", "queue")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPIC_RATES_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     group: str
     topic_rates: bool
-    def __init__(self, topic: _Optional[str] = ..., group: _Optional[str] = ..., topic_rates: bool = ...) -> None: ...
+    queue: str
+    def __init__(self, topic: _Optional[str] = ..., group: _Optional[str] = ..., topic_rates: bool = ..., queue: _Optional[str] = ...) -> None: ...
 
 class MetricSeries(_message.Message):
     __slots__ = ("name", "values")

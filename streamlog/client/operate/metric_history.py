@@ -67,11 +67,21 @@ class MetricOperations:
             if not group:
                 raise ValueError("group is empty; give its name, or None")
             request.group = group
-        return [
-            Series(node_id, series.name, tuple(zip(answer.times_ms, series.values, strict=True)))
-            for node_id, answer in sorted((await self._histories(request)).items())
-            for series in answer.series
-        ]
+        return _series_of(await self._histories(request))
+
+    async def queue_history(self, name: str) -> list[Series]:
+        """Return the last hour of a queue in steps of 10 s, from each node that was its coordinator.
+
+        The series are "queue_backlog" and "queue_leased", in messages, and "queue_deliveries" and
+        "queue_acknowledged", per second. Where two nodes have a point of the same time, take the
+        larger one. It needs the permission to describe the cluster.
+        """
+        check_text(name=name)
+        if not name:
+            raise ValueError("name is empty; give the name of a queue")
+        answers = await self._histories(pb.GetMetricHistoryRequest(queue=name))
+        # An older node does not know the field, and answers with its traffic.
+        return [each for each in _series_of(answers) if each.name.startswith("queue_")]
 
     async def topic_rates(self) -> dict[str, TopicRates]:
         """The newest step of 10 s, by topic; one without traffic is left out."""
@@ -109,3 +119,11 @@ class MetricOperations:
         if refusals and not answers:
             raise refusals[0]
         return answers
+
+
+def _series_of(answers: dict[int, pb.GetMetricHistoryResponse]) -> list[Series]:
+    return [
+        Series(node_id, series.name, tuple(zip(answer.times_ms, series.values, strict=True)))
+        for node_id, answer in sorted(answers.items())
+        for series in answer.series
+    ]

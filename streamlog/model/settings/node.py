@@ -298,7 +298,7 @@ class NodeConfig:
     groups_survey_ms: int = setting(
         IntegerSetting(15_000, 0, 3_600_000),
         "How often a node looks at the lag and the alarms of the consumer groups that it"
-        " coordinates, for its metrics and its log; 0: never.",
+        " coordinates, and at the depth and the rates of its queues; 0: never.",
         live=True,
     )
     # Limits.

@@ -7,17 +7,18 @@ from typing import Any
 import pytest
 
 from consumer_groups.types import GroupName
-from streamlog.broker import metric_history
+from streamlog.broker import metric_history, queue_samples
 from streamlog.broker.groups.group_watch import GroupTotals
 from streamlog.broker.metric_history import STEP_MS, STEPS_MAX, TRAFFIC, MetricHistory
 from streamlog.client import TopicUnknown
 from streamlog.v1 import admin_service_pb2 as pb
+from streamlog.v1.queue_service_pb2 import QueueDescription
 from tests.fakes.client_world import ClientWorld, simulated
 
 
 @pytest.fixture
-def world():
-    made = ClientWorld(nodes=3)
+def world(request):
+    made = ClientWorld(nodes=getattr(request, "param", 3))
     yield made
     made.dispose()
 
@@ -68,6 +69,41 @@ async def test_the_lag_of_a_group_comes_from_its_coordinator(world):
     )
     assert seconds.points[-1][1] > seconds.points[0][1]
     assert await world.admin.metric_history(group="other") == []
+
+
+@pytest.mark.parametrize("world", [1], indirect=True)
+@simulated
+async def test_the_depth_and_the_rates_of_a_queue_come_from_its_coordinator(world):
+    await world.admin.create_topic("jobs", partitions=1)
+    await world.admin.create_queue("work", topic="jobs")
+    await world.root.producer().append_batch("jobs", 0, [b"v"] * 100)
+    await asyncio.sleep(25)
+    async with world.root.queue("work") as queue:
+        for _ in range(25):
+            first, second = await queue.receive(2)
+            await queue.ack([first])
+            await queue.nack([second], delay=600)
+            await asyncio.sleep(2)
+    await asyncio.sleep(40)
+    history = await world.admin.queue_history("work")
+    backlog, _, deliveries, acknowledged = ([v for _, v in each.points] for each in history)
+    assert [each.name for each in history] == list(queue_samples.QUEUE)
+    assert (backlog[0], backlog[-1], deliveries[0], deliveries[-1]) == (100, 75, 0, 0)
+    assert (max(deliveries), max(acknowledged)) == pytest.approx((1, 0.5), rel=0.1)
+    assert await world.admin.queue_history("other") == []
+
+
+async def test_an_owner_of_many_full_queues_does_not_push_out_the_queue_of_another(monkeypatch):
+    monkeypatch.setattr(queue_samples, "QUEUES_KEPT_MAX", 3)
+    queues = [
+        QueueDescription(
+            name=f"{owner}{size}", owner=owner, created_at_ms=1, status={"backlog": size}
+        )
+        for owner, size in (("a", 6), ("a", 7), ("a", 8), ("a", 9), ("b", 0))
+    ]
+    sampler = queue_samples.QueueSampler(SimpleNamespace(wall_ms=iter((0, 5)).__next__))
+    sampler.running = lambda: [SimpleNamespace(description=lambda q=q: q) for q in queues]
+    assert list(await sampler.sample()) == ["a9", "b0", "a8"]
 
 
 @simulated

@@ -1,0 +1,79 @@
+"""Measures the depth and the rates of the queues that a node coordinates, for the metric history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from replication.ports import Clock
+from streamlog.v1.queue_service_pb2 import QueueDescription
+
+QUEUE: Final = ("queue_backlog", "queue_leased", "queue_deliveries", "queue_acknowledged")
+"""The names of the values in a row. The last two are per second."""
+QUEUES_KEPT_MAX: Final = 2_000
+"""The number of rows in one sample. Each owner's fullest queues come first."""
+QUEUES_AT_ONCE: Final = 100
+"""After this many queues, the event loop gets a turn."""
+
+
+class RunningQueue(Protocol):
+    """What is needed of a queue. Queues are a layer above the broker."""
+
+    def description(self) -> QueueDescription:
+        """Return the queue's present state."""
+        ...
+
+
+class _Totals(NamedTuple):
+    at_ms: int
+    deliveries: int
+    acknowledged: int
+
+
+class QueueSampler:
+    """Turns the totals of queues into rates, by comparing each sample with the one before."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.running: Callable[[], Sequence[RunningQueue]] = tuple
+        """Returns the queues to measure. It is set when the node's queues are built."""
+        self._clock = clock
+        self._sampled_ms = clock.wall_ms()
+        self._totals: dict[tuple[str, int], _Totals] = {}
+        """By a queue's name and time of creation."""
+
+    async def sample(self) -> dict[str, tuple[float, ...]]:
+        """Return a row for each queue. One that has just moved to this node has none yet."""
+        before, self._totals = self._totals, {}
+        before_ms, self._sampled_ms = self._sampled_ms, self._clock.wall_ms()
+        rows, owners = dict[str, tuple[float, ...]](), dict[str, str]()
+        for number, queue in enumerate(self.running(), start=1):
+            if number % QUEUES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+            described = queue.description()
+            status, created_ms = described.status, described.created_at_ms
+            now = _Totals(self._sampled_ms, status.totals.deliveries, status.totals.acknowledged)
+            self._totals[described.name, created_ms] = now
+            first = _Totals(created_ms, 0, 0) if created_ms >= before_ms else None
+            if (then := before.get((described.name, created_ms), first)) and then.at_ms < now.at_ms:
+                seconds = (now.at_ms - then.at_ms) / 1_000
+                owners[described.name] = described.owner
+                rows[described.name] = (
+                    status.backlog,
+                    status.leased,
+                    max(0, now.deliveries - then.deliveries) / seconds,
+                    max(0, now.acknowledged - then.acknowledged) / seconds,
+                )
+        return rows if len(rows) <= QUEUES_KEPT_MAX else _fullest_of_each_owner(rows, owners)
+
+
+def _fullest_of_each_owner(
+    rows: dict[str, tuple[float, ...]], owners: dict[str, str]
+) -> dict[str, tuple[float, ...]]:
+    """Let the owners take turns, so that one with many queues does not push out the others."""
+    taken, ranks = Counter[str](), dict[str, int]()
+    for name in sorted(rows, key=lambda each: -sum(rows[each])):
+        ranks[name] = taken[owners[name]]
+        taken[owners[name]] += 1
+    return {name: rows[name] for name in sorted(ranks, key=ranks.__getitem__)[:QUEUES_KEPT_MAX]}

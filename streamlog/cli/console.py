@@ -62,6 +62,23 @@ def console(
     ] = None,
     ca_file: Annotated[str | None, security.option("ca_file")] = None,
     tls: Annotated[bool | None, security.option("tls")] = None,
+    public_url: Annotated[
+        str,
+        typer.Option(
+            metavar="URL",
+            help="The address that visitors open when the console is behind a proxy, such as"
+            " https://ops.example.com/streamlog, or only its path prefix. The proxy may strip the"
+            " prefix or keep it.",
+        ),
+    ] = "",
+    trusted_proxy: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="ADDRESS",
+            help="The IP address or network of a proxy whose X-Forwarded-For header names the"
+            " visitor; may be repeated. A proxy on loopback is always trusted.",
+        ),
+    ] = None,
 ) -> None:
     """Serve the web console of a cluster until Ctrl-C.
 
@@ -96,6 +113,8 @@ def console(
             host_names=[endpoint.host, *(allow_host or ())],
             read_only=read_only,
             users_only=endpoint.is_exposed and not insecure,
+            public_url=public_url,
+            trusted_proxies=trusted_proxy or (),
         ) as url:
             mode = ", read-only" if read_only else ""
             typer.echo(
@@ -123,7 +142,7 @@ async def serving_console(
             aclosing(made),
             serving(made.application, listener, endpoint.https, CONNECTIONS_MAX),
         ):
-            yield endpoint.url(listener)
+            yield endpoint.url(listener) + made.proxy.prefix
 
 
 COMMAND: Final = Command(
@@ -131,6 +150,7 @@ COMMAND: Final = Command(
     console,
     "streamlog console",
     "streamlog console --profile prod --read-only",
+    "streamlog console --public-url https://ops.example.com/streamlog",
     "streamlog console --bind 0.0.0.0:8443 --allow-host console.example.com"
     " --https-cert-file console.crt --https-key-file console.key",
 )

@@ -11,6 +11,7 @@ from typing import Final
 
 from streamlog.client import Admin, ClientError, NodeReplicas, Series
 from streamlog.console.charts import BYTES, COUNT, Chart, chart, combined
+from streamlog.console.group_state import State, stall_now, state_of
 from streamlog.console.surveys import Survey
 from streamlog.console.visit import Visit
 
@@ -44,6 +45,7 @@ class Lag:
     records: int | None
     seconds: float | None
     topics: tuple[str, ...]
+    state: State
 
 
 def by_lag(lag: Lag | None) -> tuple[float, int]:
@@ -101,7 +103,10 @@ async def _lags(admin: Admin) -> dict[str, Lag]:
             with suppress(ClientError):
                 group = await admin.describe_group(each.name)
                 topics = tuple(dict.fromkeys(partition.topic for partition in group.partitions))
-                lags[each.name] = Lag(each.name, group.lag_records, group.lag_seconds, topics)
+                state = state_of(group, stall_now(group))
+                lags[each.name] = Lag(
+                    each.name, group.lag_records, group.lag_seconds, topics, state
+                )
 
     await asyncio.gather(*(describe() for _ in range(DESCRIBED_AT_ONCE)))
     return lags

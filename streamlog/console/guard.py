@@ -29,9 +29,15 @@ HEADERS: Final = {
 
 
 class Guard:
-    """`host_names`: under which the console is reached, besides localhost and IP addresses."""
+    """Checks the host name of each request, and the origin and token of each form.
 
-    def __init__(self, host_names: Iterable[str]) -> None:
+    Args:
+        host_names: The names under which the console is reached, besides localhost and IP addresses.
+        public_host: The host and port of the public URL. A proxy may send another `Host`.
+    """
+
+    def __init__(self, host_names: Iterable[str], public_host: str = "") -> None:
+        self._public_host = public_host
         self._names = {"localhost", *(name.lower() for name in host_names)}
         self._secret = secrets.token_bytes(32)
 
@@ -56,5 +62,8 @@ class Guard:
             is_own = site == "same-origin"
         else:  # Browsers send that header only to HTTPS and loopback.
             origin = headers.get("origin")
-            is_own = origin is None or origin.partition("://")[2] == headers.get("host")
+            # A page of another site cannot make a browser send X-Forwarded-Host.
+            forwarded = headers.get("x-forwarded-host", "").partition(",")[0]
+            hosts = filter(None, (headers.get("host"), forwarded, self._public_host))
+            is_own = origin is None or origin.partition("://")[2] in hosts
         return is_own and hmac.compare_digest(token.encode(), self.token_of(cookie).encode())

@@ -70,7 +70,7 @@ TEMPLATES: Final = jinja2.Environment(
     trim_blocks=True,
     lstrip_blocks=True,
 )
-TEMPLATES.globals.update(url=url, values=values, software=SOFTWARE)
+TEMPLATES.globals.update(values=values, software=SOFTWARE)
 TEMPLATES.filters.update(
     number=_or_dash("{:,}".format),
     compact=_or_dash(compact),

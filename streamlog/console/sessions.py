@@ -12,15 +12,19 @@ from dataclasses import replace
 from typing import Final, Generic, TypeVar
 
 from streamlog.client import CallPolicy, Client, Security
+from streamlog.console.fairness import NOBODY, Caller, first_to_go
 from streamlog.console.search import Remaining
 from streamlog.console.surveys import Surveys
+from streamlog.model.access.entries import USER
 
 T = TypeVar("T")
 
 POLICY: Final = CallPolicy(request_timeout_ms=4_000, total_timeout_ms=4_000)
 """Somebody waits at the browser."""
 SESSIONS_MAX: Final = 200
-"""One more login ends the oldest."""
+"""One more login ends the oldest session of the user who has the most."""
+USER_SESSIONS_MAX: Final = 10
+"""One more login of a user ends that user's oldest session."""
 LIFETIME_S: Final = 12 * 3_600
 KEPT_MAX: Final = 64
 
@@ -31,25 +35,30 @@ def new_cookie() -> str:
 
 
 class Kept(Generic[T]):
-    """Values that links refer to by a random name; the oldest beyond KEPT_MAX are forgotten."""
+    """Values that links refer to by a random name.
+
+    Beyond KEPT_MAX, the oldest value of the caller who has the most is forgotten.
+    """
 
     def __init__(self) -> None:
         self._values: dict[str, T] = {}
+        self._owners: dict[str, Caller] = {}
 
-    def put(self, value: T) -> str:
-        """Returns its name."""
+    def put(self, value: T, owner: Caller = NOBODY) -> str:
+        """Keep the value, and return its name."""
         name = secrets.token_urlsafe(9)
-        self._values[name] = value
+        self._values[name], self._owners[name] = value, owner
         if len(self._values) > KEPT_MAX:
-            del self._values[next(iter(self._values))]
+            self.take(first_to_go(self._owners))
         return name
 
     def get(self, name: str) -> T | None:
-        """None: it is forgotten."""
+        """Return the value, or None if it is forgotten."""
         return self._values.get(name)
 
     def take(self, name: str) -> T | None:
-        """As `get`, and forget it."""
+        """Return the value as `get` does, and forget it."""
+        self._owners.pop(name, None)
         return self._values.pop(name, None)
 
 
@@ -59,6 +68,8 @@ class Session:
     def __init__(self, bootstrap: str, security: Security) -> None:
         self.client = Client(bootstrap, client_id="console", policy=POLICY, security=security)
         self.admin = self.client.admin()
+        self.account = ""
+        """Whose limits its work counts against. It is empty for the anonymous session."""
         self.surveys = Surveys()
         self.cursors = Kept[Remaining]()
         self.notices = Kept[str]()
@@ -84,13 +95,16 @@ class Sessions:
         """The anonymous one, unless the cookie is of a login that lasts."""
         while self._by_cookie:
             oldest, session = next(iter(self._by_cookie.items()))
-            if session.ends_at_s > time.monotonic() and len(self._by_cookie) <= SESSIONS_MAX:
+            if session.ends_at_s > time.monotonic():
                 break
             await self.log_out(oldest)
         return self._by_cookie.get(cookie, self.anonymous)
 
-    async def log_in(self, user: str, password: str, token: str) -> str:
-        """By password, or by an API key or JWT. Returns a new cookie. Raises ClientError, ValueError."""
+    async def log_in(self, user: str, password: str, token: str, address: str = "") -> str:
+        """Log in by password, API key or JWT, and return a new cookie. Raises ClientError, ValueError.
+
+        A cluster without logins accepts anybody. The session then counts against the `address`.
+        """
         if token:
             security = replace(self._trust, token=token)
         elif user and password:
@@ -99,12 +113,19 @@ class Sessions:
             raise ValueError("give a user and its password, or an API key")
         session = Session(self._bootstrap, security)
         try:
-            await session.admin.who_am_i()
+            principal = (await session.admin.who_am_i()).principal
         except BaseException:
             await session.close()
             raise
         cookie = new_cookie()
+        session.account = principal if principal.startswith(USER) else address
         self._by_cookie[cookie] = session
+        owners = {key: Caller(each.account) for key, each in self._by_cookie.items()}
+        own = [key for key, owner in owners.items() if owner.account == session.account]
+        if len(own) > USER_SESSIONS_MAX:
+            await self.log_out(own[0])
+        elif len(owners) > SESSIONS_MAX:
+            await self.log_out(first_to_go(owners))
         return cookie
 
     async def log_out(self, cookie: str) -> None:

@@ -14,11 +14,12 @@ from math import inf
 from typing import Any, Final, Generic, TypeVar
 
 from streamlog.client import ClientError
+from streamlog.console.fairness import NOBODY, Caller, TooBusy, first_to_go
 
 T = TypeVar("T")
 
 SURVEYS_MAX: Final = 48
-"""Of a session; the one that was looked at longest ago goes."""
+"""The limit for one session. The caller who has started the most loses its least recent one."""
 TIMEOUT_S: Final = 30
 REST_FACTOR: Final = 10
 REST_S_MIN, REST_S_MAX = 1.0, 30.0
@@ -29,7 +30,10 @@ SHOWN_S_MAX: Final = 120
 class Survey(Generic[T]):
     """The last answer to one question: a `value`, an `error`, or neither yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, owner: Caller = NOBODY) -> None:
+        self.owner = owner
+        self.is_shared = False
+        """Somebody other than the caller who started it has looked at it."""
         self.value: T | None = None
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
@@ -58,12 +62,16 @@ class Survey(Generic[T]):
         if self.task is not None and self.task.done() and not self.task.cancelled():
             self.task.result()  # A defect is not hidden.
 
+    def end_rest(self) -> None:
+        """Let the next look ask again."""
+        self._rest_s = 0
+
     async def _run(self, ask: Callable[[], Awaitable[T]]) -> None:
         begun_s, used_s = time.monotonic(), time.thread_time()
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 self.value, self.error = await ask(), None
-        except (ClientError, ValueError) as error:
+        except (ClientError, TooBusy, ValueError) as error:
             self.value, self.error = None, error
         except TimeoutError:
             self.value, self.error = None, TimeoutError(f"no answer within {TIMEOUT_S} s")
@@ -80,22 +88,27 @@ class Surveys:
         self._by_key: dict[Hashable, Survey[Any]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()
 
-    def of(self, key: Hashable) -> Survey[Any]:
-        """The one that there is, or a new one."""
-        survey = self._by_key.pop(key) if key in self._by_key else Survey[Any]()
+    def of(self, key: Hashable, caller: Caller = NOBODY) -> Survey[Any]:
+        """Return the survey with this key, or a new one."""
+        survey = self._by_key.pop(key) if key in self._by_key else Survey[Any](caller)
+        survey.is_shared |= survey.owner != caller
         self._by_key[key] = survey
         if len(self._by_key) > SURVEYS_MAX:
-            self._drop(next(iter(self._by_key)))
+            self._drop(first_to_go({key: each.owner for key, each in self._by_key.items()}))
         return survey
 
-    def forget(self) -> None:
-        """After a change, which the next page must show."""
-        for key in list(self._by_key):
-            self._drop(key)
+    def forget(self, caller: Caller) -> None:
+        """Make the caller's next page show a change. What other visitors wait for is not cancelled."""
+        for key, survey in list(self._by_key.items()):
+            if survey.owner == caller and not survey.is_shared:
+                self._drop(key)
+            else:
+                survey.end_rest()
 
     async def close(self) -> None:
         """End all that run."""
-        self.forget()
+        for key in list(self._by_key):
+            self._drop(key)
         await asyncio.gather(*self._cancelled, return_exceptions=True)
 
     def _drop(self, key: Hashable) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from datetime import UTC
 from typing import Any, Final, Generic, TypeVar
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from streamlog.console.fairness import Caller, Turns
 from streamlog.console.rendering import TEMPLATES, url
 from streamlog.console.sessions import Session
 from streamlog.console.surveys import Survey
@@ -59,12 +61,15 @@ class Fields(dict[str, str]):
 
 @dataclass
 class Visit:
-    """`shown` is what every template gets."""
+    """`path` is the page's own path, without the `prefix`. `shown` is what every template gets."""
 
     path: str
     query: Fields
     session: Session
     shown: dict[str, Any]
+    caller: Caller
+    reads: Turns
+    prefix: str = ""
     form: Fields = field(default_factory=Fields)
     _surveys: list[Survey[Any]] = field(default_factory=list)
     _begun_s: float = field(default_factory=time.monotonic)
@@ -74,11 +79,25 @@ class Visit:
 
     async def survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
         """The answer that there is by the time the page is due."""
-        survey: Survey[T] = self.session.surveys.of(key)
+        survey: Survey[T] = self.session.surveys.of(key, self.caller)
         self._surveys.append(survey)
         patience_s = REFRESH_S if self.query["wait"] else OPEN_S
         await survey.look(ask, self._begun_s + patience_s - time.monotonic())
         return survey
+
+    def reading(self) -> AbstractAsyncContextManager[None]:
+        """Wait for the caller's turn to read records, which is the console's most costly work."""
+        return self.reads.turn(self.caller)
+
+    async def reading_survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
+        """Run a survey that reads records. Accounts do not share it, so none waits for another."""
+
+        async def in_turn() -> T:
+            async with self.reading():
+                return await ask()
+
+        # A browser has no cookie during its first request, so the cookie is not part of the key.
+        return await self.survey((self.caller.account, key), in_turn)
 
     def paged(self, rows: Sequence[T]) -> Paged[T]:
         """Those that the field `page` asks for. Raises ValueError."""
@@ -91,22 +110,27 @@ class Visit:
         part = self.query["q"].strip().casefold()
         return [row for row in rows if part in text_of(row).casefold()]
 
+    def url(self, path: str, /, **fields: object) -> str:
+        """Return the address of a page or a static file, as the browser must request it."""
+        return url(self.prefix + path, **fields)
+
     def here(self, **changed: object) -> str:
         """The address of this page, with some fields changed."""
-        return url(self.path, **{**self.query, "wait": None, "done": None, **changed})
+        return self.url(self.path, **{**self.query, "wait": None, "done": None, **changed})
 
     def page(self, template: str, **values: object) -> Response:
         """Rendered."""
         is_pending = any(survey.is_pending for survey in self._surveys)
         context = {"query": self.query, "form": self.form, "here": self.here, "path": self.path}
         html = TEMPLATES.get_template(template).render(
-            self.shown, **context, **values, is_pending=is_pending
+            self.shown, **context, **values, url=self.url, is_pending=is_pending
         )
         return HTMLResponse(html)
 
     def done(self, notice: str, path: str, /, **fields: object) -> Response:
         """After a change: on to a page, which says what was done."""
-        return RedirectResponse(url(path, **fields, done=self.session.notices.put(notice)), 303)
+        name = self.session.notices.put(notice, self.caller)
+        return RedirectResponse(self.url(path, **fields, done=name), 303)
 
 
 Handler = Callable[[Visit], Awaitable[Response]]

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from playwright.sync_api import Browser, Page, sync_playwright
 
 PATIENCE_MS = 60_000
+SITE = "ops.test"
+"""A name for loopback that the browser treats like any other site without TLS."""
 WIDTHS = {"phone": 375, "tablet": 820, "desktop": 1280}
 
 
@@ -19,7 +21,8 @@ def chromium() -> Iterator[Browser]:
         raise SystemExit("error: Chromium is not on PATH: apt-get install chromium")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=path, args=["--disable-gpu", "--disable-quic"]
+            executable_path=path,
+            args=["--disable-gpu", "--disable-quic", f"--host-resolver-rules=MAP {SITE} 127.0.0.1"],
         )
         try:
             yield browser

@@ -28,7 +28,9 @@ def run():
 def bootstrap(tmp_path_factory, run):
     cluster = LocalCluster(tmp_path_factory.mktemp("shop"), nodes=1)
     try:
-        run(asyncio.run, cluster.start())
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("STREAMLOG_GROUPS_ALARM_NO_PROGRESS_MS", "3000")
+            run(asyncio.run, cluster.start())
         run(asyncio.run, open_shop(cluster.bootstrap))
         yield cluster.bootstrap
     finally:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import tempfile
 from pathlib import Path
 
@@ -17,7 +18,7 @@ PICTURES = {
     "overview": ("/", "desktop", "light"),
     "records": ("/topic?topic=orders", "desktop", "dark"),
     "group": ("/group?group=billing", "desktop", "light"),
-    "queue": ("/queue?queue=send-email", "phone", "dark"),
+    "queue": ("/queue?queue=send-email", "desktop", "dark"),
 }
 
 
@@ -41,6 +42,7 @@ def photograph(bootstrap: str) -> None:
 
 async def main(minutes: float) -> None:
     forget_client_variables()
+    os.environ["STREAMLOG_GROUPS_ALARM_NO_PROGRESS_MS"] = "60000"
     with tempfile.TemporaryDirectory(prefix="streamlog-pictures-") as directory:
         cluster = LocalCluster(Path(directory), nodes=3)
         try:

@@ -120,12 +120,17 @@ async def run_shop(bootstrap: str) -> None:
                 pass
 
     async def bill() -> None:
-        async with client.consumer(group="billing", topics=["orders"], auto_commit_ms=None) as own:
-            async for topic, partition, records in own.batches():
-                if isinstance(json.loads(records[0].value)["total"], str):
-                    own.pause((topic, partition))
-                else:
-                    await own.commit({(topic, partition): records[-1].offset + 1})
+        async with client.consumer(group="billing", topics=["orders"]) as consumer:
+            async for record in consumer:
+                if isinstance(json.loads(record.value)["total"], str):
+                    await asyncio.Event().wait()
+
+    async def send_emails() -> None:
+        async with client.queue("send-email") as queue:
+            while True:
+                messages = await queue.receive(13)
+                await asyncio.sleep(0.5)
+                await queue.ack(messages)
 
     async def sell() -> None:
         producer, number = client.producer(), FIRST_ORDER + ORDERS
@@ -136,9 +141,10 @@ async def run_shop(bootstrap: str) -> None:
             for _ in range(int(8 * busy)):
                 number += 1
                 producer.send_nowait("payments", b'{"order": %d, "state": "paid"}' % number)
+                producer.send_nowait("emails", b'{"order": %d}' % number)
                 await send_order(producer, number)
             await asyncio.sleep(0.5)
 
     async with Client(bootstrap) as client, asyncio.TaskGroup() as tasks:
-        for work in (sell(), bill(), *(consume(*each) for each in GROUPS.items())):
+        for work in (sell(), bill(), send_emails(), *(consume(*each) for each in GROUPS.items())):
             tasks.create_task(work)

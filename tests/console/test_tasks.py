@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 
+import pytest
 from playwright.sync_api import expect
 
 from streamlog.cli.node.local_cluster import LocalCluster
@@ -29,7 +30,18 @@ def link(page, name):
     return page.get_by_role("link", name=name, exact=True)
 
 
-def test_find_the_lagging_group_see_its_record_and_reset_it(page, on_cluster):
+@pytest.fixture
+def _billing_hangs(on_cluster):
+    """A member takes the bad order, and never asks for the next one."""
+    options = {"group": "billing", "topics": ["orders"], "session_timeout_ms": 6_000}
+    consumer = on_cluster(lambda client: client.consumer(**options))
+    on_cluster(lambda _: consumer.getone(timeout_ms=60_000))
+    yield
+    on_cluster(lambda _: consumer.close())
+
+
+@pytest.mark.usefixtures("_billing_hangs")
+def test_find_the_stuck_group_see_its_record_and_skip_it(page, on_cluster):
     def offsets(client):
         return client.admin().group_offsets("billing")
 
@@ -37,10 +49,10 @@ def test_find_the_lagging_group_see_its_record_and_reset_it(page, on_cluster):
     press(page, link(page, "Groups"))
     expect(page.get_by_role("heading", name="Consumer groups")).to_be_visible()
     worst = page.locator("tbody tr").first
-    expect(worst).to_contain_text(re.compile(r"billing.*\d min", re.DOTALL))
+    expect(worst).to_contain_text(re.compile(r"billing.*stuck.*\d min", re.DOTALL))
     press(page, worst.get_by_role("link"))
 
-    stuck = page.locator("section", has_text="Oldest unread record")
+    stuck = page.locator("section", has_text="The group is stuck on this record")
     expect(stuck.locator(".json")).to_contain_text('"total": "12,50 €"')
     expect(stuck).to_contain_text(f"order-{BAD_ORDER}")
     before = on_cluster(offsets)
@@ -50,7 +62,7 @@ def test_find_the_lagging_group_see_its_record_and_reset_it(page, on_cluster):
     press(page, page.get_by_role("button", name="Reset 1 partition"))
 
     expect(page.get_by_text("The group was reset in 1 partition.")).to_be_visible()
-    expect(stuck.locator(".json")).to_contain_text(re.compile(r'"total": \d'))
+    expect(stuck).to_have_count(0)
     after = on_cluster(offsets)
     assert sorted(after[pair].offset - before[pair].offset for pair in after) == [0] * 5 + [1]
 
@@ -95,6 +107,26 @@ def test_redrive_a_dead_letter(page, on_cluster):
         page.once("dialog", lambda dialog, answer=answer: getattr(dialog, answer)())
         page.get_by_role("button", name="Redrive all 2").click()
     expect(page.get_by_text("No dead letters.")).to_be_visible()
+
+
+def test_create_pause_peek_at_and_purge_a_queue(page, on_cluster):
+    page.goto("/queues")
+    page.get_by_label(re.compile("^Name")).fill("resize")
+    press(page, page.get_by_role("button", name="Create queue"))
+    expect(page.get_by_text("Queue resize was created.")).to_be_visible()
+    on_cluster(lambda client: client.producer().send("resize", b'{"image": "cat.png"}'))
+    press(page, page.get_by_role("button", name="Pause"))
+    expect(page.get_by_role("button", name="Resume")).to_be_visible()
+    press(page, link(page, "Peek at messages"))
+    page.locator(".records a.row").click()
+    expect(page.locator(".json")).to_contain_text('"image": "cat.png"')
+    page.get_by_role("button", name="Resume").click()
+    expect(page.get_by_role("img", name="Depth")).to_be_visible()
+    page.get_by_label("Type its name").fill("resize")
+    page.get_by_role("button", name="Purge queue").click()
+    expect(page.get_by_text("Queue resize was purged.")).to_be_visible()
+    after = on_cluster(lambda client: client.admin().describe_queue("resize"))
+    assert (after.backlog, after.paused, after.totals.deliveries) == (0, "", 0)
 
 
 def test_the_live_tail_keeps_up_with_a_flood_and_stays_small(page, on_cluster):

@@ -25,6 +25,7 @@ SHOWN = [
     ("/group/reset", GROUP | {"to": MARKUP}),
     ("/queues", {"q": MARKUP}),
     ("/queue", {"queue": "planted"}),
+    ("/queue/messages", {"queue": "unworked"}),
     ("/users", {}),
     ("/users/acls", {"q": MARKUP, "user": MARKUP, "type": "TOPIC"}),
 ]
@@ -43,5 +44,6 @@ def plant(client: Client) -> None:
     with client.queue("planted") as queue:
         queue.receive()[0].reject(MARKUP)
     until(lambda: admin.list_dead_letters("planted"), "the dead letter is stored")
+    admin.create_queue("unworked", topic="planted")
     admin.create_user("planted", None)
     admin.create_api_key("planted", description=MARKUP)

@@ -17,6 +17,7 @@ from streamlog.client import TopicPartition
 from streamlog.client.sync import Client
 from streamlog.console import search
 from streamlog.console.application import FORM_BYTES_MAX, PAGES
+from streamlog.console.sessions import KEPT_MAX
 from tests.fakes.console_markup import MARKUP, OTHERS, SHOWN, plant
 from tests.fakes.console_process import COMMAND, Visitor, console, text_of
 from tests.fakes.node_processes import free_addresses
@@ -281,6 +282,44 @@ def test_a_name_that_was_rebound_to_the_console_gets_nothing(visitor, host, stat
     assert visitor.get("/topics", headers={"host": host}).status_code == status
 
 
+@pytest.mark.parametrize("strips", [True, False])
+def test_under_a_prefix_every_address_has_it(address, client, topic, strips):
+    """The proxy names the prefix in a header here. tests/console has nginx and `--public-url`."""
+    fill(client, topic, 1)
+    client.admin().reset_group_offsets(topic, {(topic, 0): 0}, create=True)
+    client.admin().create_queue(topic, topic=topic)
+    prefix, sent = "/ops/log", "" if strips else "/ops/log"
+    with Visitor(address + sent, headers={"x-forwarded-prefix": prefix}) as visitor:
+        login = visitor.get("/login")
+        assert f"Path={prefix};" in login.headers["set-cookie"]
+        visitor.headers["cookie"] = login.headers["set-cookie"].partition(";")[0]
+        for path in [*PAGES, "/nowhere"]:
+            page = visitor.open(path, topic=topic, group=topic, queue=topic, to="end")
+            assert page.status_code == (200 if path in PAGES else 404), path
+            for link in re.findall(r' (?:href|src|action|data-source)="([^#].*?)"', page.text):
+                assert link.startswith(f"{prefix}/"), (path, link)
+        assert visitor.get("/static/console.js").status_code == 200
+        assert visitor.get("/static/none.js").status_code == 404
+        visitor.follow_redirects = False
+        visitor.headers.update({"origin": "http://ops.example", "x-forwarded-host": "ops.example"})
+        paused = visitor.submit(f"/queue?queue={topic}", action="pause")
+        assert paused.headers["location"].startswith(f"{prefix}/queue?")
+        assert visitor.submit("/logout").headers["location"] == f"{prefix}/login"
+        assert visitor.get("/", headers={"x-forwarded-prefix": "//a.example"}).status_code == 400
+
+
+def test_one_visitor_s_live_views_do_not_interrupt_another_s(address, visitor, client, topic):
+    visitor.get("/login")
+    cursor = field_in(visitor.open("/topic/tail", topic=topic), 'data-cursor="(.*?)"')
+    with Visitor(address) as greedy:
+        greedy.get("/login")
+        tails = [greedy.open("/topic/tail", topic=topic) for _ in range(KEPT_MAX + 1)]
+        lost = field_in(tails[0], 'data-cursor="(.*?)"')
+        assert "was interrupted" in greedy.read("/topic/tail", topic=topic, cursor=lost)
+    fill(client, topic, 2)
+    assert shown(visitor.open("/topic/tail", topic=topic, cursor=cursor)) == [1, 0]
+
+
 def test_careless_requests_are_told_what_is_wrong(visitor, topic):
     assert visitor.get("/nowhere").status_code == 404
     assert visitor.submit("/topics", action="unknown").status_code == 400
@@ -332,6 +371,7 @@ def test_the_command_says_what_stands_in_its_way(tmp_path):
 
     with socket.create_server(("127.0.0.1", 0)) as taken:
         assert "choose another address" in told(f"--bind=127.0.0.1:{taken.getsockname()[1]}")
+    assert "has a page under /topics" in told("--public-url=/topics")
     assert "not host:port" in told("--bind=8080")
     assert "--ca-file" in told(f"--ca-file={tmp_path}/none")
     assert "--https-cert-file" in told(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import uuid
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 
 import pytest
 
@@ -148,3 +149,46 @@ async def test_sessions_end_with_age_and_beyond_their_number(node, monkeypatch):
     session.ends_at_s -= sessions.LIFETIME_S
     assert await kept.of(second) is kept.anonymous
     await kept.close()
+
+
+async def test_one_user_s_logins_do_not_end_the_sessions_of_others(node, reader, monkeypatch):
+    monkeypatch.setattr(sessions, "USER_SESSIONS_MAX", 2)
+    kept = sessions.Sessions(node.bootstrap, node.security)
+    modest = await kept.log_in(ADMIN, node.password_file.read_text().strip(), "")
+    greedy = []
+    for most, left in ((200, 2), (2, 2)):
+        monkeypatch.setattr(sessions, "SESSIONS_MAX", most + 1)
+        greedy += [await kept.log_in(reader, PASSWORD, "") for _ in range(3)]
+        assert [c for c in greedy if await kept.of(c) is not kept.anonymous] == greedy[-left:]
+        monkeypatch.setattr(sessions, "USER_SESSIONS_MAX", 200)
+    assert await kept.of(modest) is not kept.anonymous
+    await kept.close()
+
+
+def test_a_flood_of_wrong_passwords_does_not_keep_others_from_logging_in(visit, reader):
+    """The node would refuse every login of the console once 20 of them are failing."""
+    with visit() as guesser, visit() as visitor, ThreadPoolExecutor(25) as pool:
+        form = {"token": guesser.token, "user": reader, "password": "wrong"}
+        guesses = [pool.submit(guesser.post, "/login", data=form) for _ in range(25)]
+        wait(guesses, return_when=FIRST_COMPLETED)
+        assert visitor.submit("/login", user=reader, password=PASSWORD).url.path == "/"
+        assert {each.result().status_code for each in guesses} == {403, 429}
+
+
+def test_queues_are_changed_and_peeked_at_only_with_the_user_s_permissions(visit, admin, reader):
+    def allow(operation, kind, name):
+        admin.alter_access(put=[Acl(f"User:{reader}", operation, kind, name)])
+
+    admin.create_queue("jobs", topic="hidden")
+    allow(Operation.READ, ResourceType.GROUP, "jobs")
+    with visit() as visitor:
+        visitor.submit("/login", user=reader, password=PASSWORD)
+        assert "Backlog 1" in visitor.read("/queue", queue="jobs")
+        assert visitor.open("/queue/messages", queue="jobs").status_code == 403
+        for action in ("pause", "resume", "purge"):
+            done = visitor.submit("/queue?queue=jobs", action=action, confirm="jobs")
+            assert done.status_code == 403, action
+        assert visitor.submit("/queues", action="create", name="own").status_code == 403
+        allow(Operation.READ, ResourceType.TOPIC, "hidden")
+        assert "value of hidden" in visitor.read("/queue/messages", queue="jobs")
+    admin.delete_queue("jobs")

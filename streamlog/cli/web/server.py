@@ -17,6 +17,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from replication.background import start_background
 from replication.transport.tasks import end
 from streamlog.cli.web.certificate import HttpsCertificate
+from streamlog.model.shares import Shares
 
 REQUEST_S: Final = 30.0
 """For a client to send a request, or to read an answer."""
@@ -28,12 +29,15 @@ STOP_S: Final = 10
 class _Connection(H11Protocol):
     """uvicorn's own would wait for ever for the end of a request."""
 
-    connections_max: ClassVar[int]
+    shares: ClassVar[Shares]
+    """The open connections by address, so that one caller cannot take them all."""
     _deadline: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
-        self._allow(REQUEST_S if len(self.connections) <= self.connections_max else 0)
+        self._address = self.client[0] if self.client else ""
+        self._allow(REQUEST_S if self.shares.fits(self._address) else 0)
+        self.shares.take(self._address)
 
     def on_response_complete(self) -> None:
         self._allow(KEEP_ALIVE_S + REQUEST_S)
@@ -42,6 +46,7 @@ class _Connection(H11Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self._deadline:
             self._deadline.cancel()
+        self.shares.give(self._address)
         super().connection_lost(exc)
 
     def _allow(self, seconds: float) -> None:
@@ -73,7 +78,7 @@ async def serving(
     """Until the block is left; open requests are answered first. Raises CommandFailed."""
     config = uvicorn.Config(
         application,
-        http=type("Connection", (_Connection,), {"connections_max": connections_max}),
+        http=type("Connection", (_Connection,), {"shares": Shares(connections_max)}),
         ws="none",
         lifespan="off",
         log_config=None,

@@ -1,18 +1,22 @@
-"""Consumer groups: their lag, the record that one waits at, and a reset with a preview."""
+"""Consumer groups: their lag, the record that a member holds, and a reset with a preview."""
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any, Final
 
 from starlette.responses import Response
 
-from streamlog.client import ConsumerRecord, GroupDescription, GroupPartitionLag, TopicPartition
+from streamlog.client import ConsumerRecord, GroupDescription, TopicPartition
 from streamlog.client.operate.places import bounds_of, offsets_at, outside, planned
 from streamlog.console.charts import COUNT, SECONDS, chart, combined
 from streamlog.console.cluster import by_lag, lags_of
+from streamlog.console.group_state import stall_now, state_of
 from streamlog.console.search import consumer_of, record_at
+from streamlog.console.surveys import Survey
 from streamlog.console.visit import Page, Visit
+from streamlog.doctor.stalls import Stall
 from streamlog.model.text import counted
 
 
@@ -34,11 +38,10 @@ async def one_group(visit: Visit) -> Response:
     name = visit.query["group"]
     group = await visit.admin.describe_group(name)
     partitions = sorted(group.partitions, key=lambda each: -(each.lag_seconds or 0))
-    worst = next((each for each in partitions if each.lag_records), None)
-    place = worst and (worst.topic, worst.partition, worst.committed and worst.committed.offset)
-    history, oldest = await asyncio.gather(
+    stall = stall_now(group)
+    history, held = await asyncio.gather(
         visit.survey(("lag", name), lambda: visit.admin.metric_history(group=name)),
-        visit.survey(("unread", name, place), lambda: _oldest_unread(visit, worst)),
+        _held_record(visit, stall),
     )
     charts = {
         title: chart({"Lag": combined(history.value or [], series, max)}, scale)
@@ -52,8 +55,9 @@ async def one_group(visit: Visit) -> Response:
         group=group,
         partitions=visit.paged(partitions),
         most=max((each.lag_records or 0 for each in partitions), default=0),
-        worst=worst,
-        oldest=oldest,
+        stall=stall,
+        state=state_of(group, stall),
+        held=held,
         history=history,
         charts=charts,
     )
@@ -89,11 +93,15 @@ async def reset(visit: Visit) -> Response:
     return visit.done(told, "/group", group=name)
 
 
-async def _oldest_unread(visit: Visit, lag: GroupPartitionLag | None) -> ConsumerRecord | None:
-    if lag is None or lag.committed is None or lag.end_offset is None:
+async def _held_record(visit: Visit, stall: Stall) -> Survey[ConsumerRecord | None] | None:
+    """Read the record of the first holding, unless there is none or it is a batch."""
+    if not stall.holdings or not stall.holdings[0].is_one_record:
         return None
-    offsets = range(max(lag.committed.offset, lag.start_offset or 0), lag.end_offset)
-    return await record_at(visit.client, TopicPartition(lag.topic, lag.partition), offsets)
+    held = stall.holdings[0].records
+    pair = TopicPartition(held.topic, held.partition)
+    offsets = range(held.start_offset, held.end_offset)
+    read = partial(record_at, visit.client, pair, offsets)
+    return await visit.reading_survey(("held", pair, offsets), read)
 
 
 async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]]:
@@ -107,7 +115,8 @@ async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]
     if not pairs:
         raise ValueError("the group reads no such partition, and has committed nothing there")
     bounds = await bounds_of(visit.admin, pairs)
-    wanted = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
+    async with visit.reading():
+        wanted = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
     if refused := outside(wanted, bounds):
         raise ValueError(f"out of range: offset {refused[0]}")
     rows = planned(group.partitions, bounds, wanted)

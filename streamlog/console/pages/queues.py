@@ -1,10 +1,12 @@
-"""Queues: what is open, and their dead letters, which can be redriven."""
+"""Queues: their depth and rates, their messages and dead letters, and how they are changed."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from starlette.responses import Response
@@ -13,8 +15,12 @@ from streamlog.client import (
     ClientError,
     DeadLetter,
     DeadLetterFilter,
+    Series,
+    TopicExists,
+    TopicUnknown,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.console.charts import COUNT, STEP_MS, Chart, Points, chart, combined
 from streamlog.console.values import PREVIEW_BYTES
 from streamlog.console.visit import PAGE_ROWS, Page, Visit
 from streamlog.model.settings.queue import QUEUE_SETTINGS
@@ -24,6 +30,8 @@ from streamlog.model.text import counted
 COUNTED_MAX: Final = 1_000
 """Dead letters are counted by reading them."""
 REDRIVE_S: Final = 30
+FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
+"""The settings that the form for a new queue offers."""
 
 
 async def queue_list(visit: Visit) -> Response:
@@ -38,8 +46,42 @@ async def queue_list(visit: Visit) -> Response:
                 counts[name] = await _count(visit, name, DeadLetterFilter())
         return counts
 
-    dead = await visit.survey(("dead", *names), count)
-    return visit.page("queues.html", queues=queues, dead=dead.value or {}, most=COUNTED_MAX)
+    dead = await visit.reading_survey(("dead", *names), count)
+    return visit.page(
+        "queues.html",
+        queues=queues,
+        dead=dead.value or {},
+        most=COUNTED_MAX,
+        defaults=_settings({}),
+    )
+
+
+async def create(visit: Visit) -> Response:
+    """Create a queue. Without a topic in the form, it gets a topic of its own name."""
+    form = visit.form
+    name, named_topic = form["name"].strip(), form["topic"].strip()
+    create_queue = partial(
+        visit.admin.create_queue,
+        name,
+        topic=named_topic or name,
+        settings={key: form[key].strip() for key in FORM_SETTINGS if form[key].strip()},
+        from_end=form["start"] == "end",
+    )
+    try:
+        is_new = await create_queue()
+    except TopicUnknown:  # The node checks name, settings and permissions first.
+        if named_topic:
+            raise
+        with suppress(TopicExists):
+            await visit.admin.create_topic(name)
+        try:
+            is_new = await create_queue()
+        except ClientError as error:
+            raise ValueError(
+                f"the topic {name} was created, but the queue was not: {error.message}"
+            ) from None
+    told = f"Queue {name} was created." if is_new else f"Queue {name} exists already."
+    return visit.done(told, "/queue", queue=name)
 
 
 async def one_queue(visit: Visit) -> Response:
@@ -56,16 +98,51 @@ async def one_queue(visit: Visit) -> Response:
         count = len(letters) if len(letters) < PAGE_ROWS else await _count(visit, name, where)
         return list(map(_shortened, letters)), count
 
-    defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
-    settings = {**defaults, **queue.settings}
+    dead, history = await asyncio.gather(
+        visit.reading_survey(("letters", name, error), find),
+        visit.survey(("queue", name), lambda: visit.admin.queue_history(name)),
+    )
     return visit.page(
-        "queue.html",
+        "queue_overview.html",
         queue=queue,
-        dead=await visit.survey(("letters", name, error), find),
+        dead=dead,
         dead_letter_topic=topic,
         most=COUNTED_MAX,
-        settings={key: readable(QUEUE_SETTINGS, key, text) for key, text in settings.items()},
+        settings=_settings(queue.settings),
+        history=history,
+        charts=_charts(history.value or [], queue.created_at_ms),
     )
+
+
+async def peek(visit: Visit) -> Response:
+    """Show the oldest messages, which stay in the queue."""
+    queue = await visit.admin.describe_queue(visit.query["queue"])
+    async with visit.reading():
+        messages = await visit.admin.peek_queue(queue.name, PAGE_ROWS)
+    return visit.page("queue_messages.html", queue=queue, messages=messages)
+
+
+async def pause(visit: Visit) -> Response:
+    """Stop deliveries. Workers may finish the messages that they have."""
+    name = visit.query["queue"]
+    await visit.admin.alter_queue(name, settings={"paused": "true"})
+    return visit.done(f"Queue {name} was paused.", visit.path, queue=name)
+
+
+async def resume(visit: Visit) -> Response:
+    """Deliver again, also after the queue's breaker has paused it."""
+    name = visit.query["queue"]
+    await visit.admin.alter_queue(name, reset=["paused"])
+    return visit.done(f"Queue {name} was resumed.", visit.path, queue=name)
+
+
+async def purge(visit: Visit) -> Response:
+    """Drop all messages. The visitor must have typed the queue's name."""
+    name = visit.query["queue"]
+    if visit.form["confirm"].strip() != name:
+        raise ValueError(f"type {name} to purge this queue; nothing was dropped")
+    await visit.admin.purge_queue(name)
+    return visit.done(f"Queue {name} was purged.", visit.path, queue=name)
 
 
 async def redrive(visit: Visit) -> Response:
@@ -94,4 +171,29 @@ def _shortened(letter: DeadLetter) -> DeadLetter:
     return replace(letter, key=key, value=value, headers=())
 
 
-PAGES: Final = {"/queues": Page(queue_list), "/queue": Page(one_queue, {"redrive": redrive})}
+def _settings(changed: Mapping[str, str]) -> dict[str, str]:
+    """Return all settings of a queue as people read them."""
+    defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
+    return {
+        key: readable(QUEUE_SETTINGS, key, text) for key, text in {**defaults, **changed}.items()
+    }
+
+
+def _charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Chart | None]:
+    def points(name: str) -> Points:
+        """Earlier points belong to a deleted queue of the same name."""
+        found = combined(history, f"queue_{name}", max)
+        return {at_ms: value for at_ms, value in found.items() if at_ms + STEP_MS > created_at_ms}
+
+    depth = {"Backlog": points("backlog"), "Leased": points("leased")}
+    rates = {"Acknowledged": points("acknowledged"), "Delivered": points("deliveries")}
+    return {"Depth": chart(depth, COUNT), "Messages per second": chart(rates, COUNT)}
+
+
+PAGES: Final = {
+    "/queues": Page(queue_list, {"create": create}),
+    "/queue": Page(
+        one_queue, {"redrive": redrive, "pause": pause, "resume": resume, "purge": purge}
+    ),
+    "/queue/messages": Page(peek),
+}

@@ -40,9 +40,9 @@ async def browse(visit: Visit) -> Response:
         else:
             raise ValueError("this search is too old to go on with; search again")
         found = await search(visit.client, remaining, _filter(visit), newest=not query["from"])
-        return found, cursors.put(found.remaining) if found.remaining else ""
+        return found, cursors.put(found.remaining, visit.caller) if found.remaining else ""
 
-    result = await visit.survey(visit.here(), find)
+    result = await visit.reading_survey(visit.here(), find)
     return visit.page(
         "topic_records.html", **top, **await figures(visit), result=result, offsets_in=offsets_in
     )
@@ -56,15 +56,16 @@ async def tail(visit: Visit) -> Response:
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
     before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
-    async with asyncio.timeout(READ_S):
+    async with asyncio.timeout(READ_S), visit.reading():
         found = await search(visit.client, new, _filter(visit), newest=True)
     visit.session.cursors.take(visit.query["cursor"])
     return visit.page(
         "tail.html",
         topic=topic,
         rows=found.rows,
+        is_interrupted=bool(visit.query["cursor"] and not before),
         skipped=offsets_in(found.remaining),
-        cursor=visit.session.cursors.put(logs),
+        cursor=visit.session.cursors.put(logs, visit.caller),
     )
 
 
@@ -136,7 +137,7 @@ async def _record(visit: Visit) -> ConsumerRecord:
     pair = TopicPartition(query["topic"], query.number("partition") or 0)
     offset = query.number("offset") or 0
     start, end = (await bounds_of(visit.admin, [pair]))[pair]
-    async with asyncio.timeout(READ_S):
+    async with asyncio.timeout(READ_S), visit.reading():
         record = (
             await record_at(visit.client, pair, range(offset, end)) if offset >= start else None
         )

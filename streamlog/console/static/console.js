@@ -7,6 +7,7 @@ const PENDING_MS = [50, 100, 200, 400, 800, 1000];
 const TAIL_MS = 1000;
 const TAIL_ROWS_MAX = 200;
 const STEP_MS = 10000;
+const THEME = "streamlog-theme"; // Applications behind one proxy share their local storage.
 
 const root = document.documentElement;
 const one = (selector, within = document) => within.querySelector(selector);
@@ -19,11 +20,11 @@ const on = (type, selector, handle) =>
   });
 
 root.classList.add("js");
-if (localStorage.theme) root.dataset.theme = localStorage.theme;
+if (localStorage[THEME]) root.dataset.theme = localStorage[THEME];
 
 on("click", "#theme", () => {
   const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
-  localStorage.theme = root.dataset.theme = (root.dataset.theme ?? system) === "dark" ? "light" : "dark";
+  localStorage[THEME] = root.dataset.theme = (root.dataset.theme ?? system) === "dark" ? "light" : "dark";
 });
 
 on("submit", "form[data-confirm]", (form, event) => {
@@ -129,7 +130,7 @@ on("click", "#tail", async (button) => {
   while (run === tailRuns) {
     // It rests while a record is open, which would move away, and while nobody looks.
     const rests = document.hidden || one("[aria-expanded=true]", list);
-    const page = !rests && (await load("/topic/tail", { ...filter, cursor }));
+    const page = !rests && (await load(button.dataset.source, { ...filter, cursor }));
     if (page && run === tailRuns) {
       const rows = one("ol", page);
       cursor = rows.dataset.cursor;

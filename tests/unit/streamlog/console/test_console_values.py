@@ -8,10 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.client import Series
+from streamlog.client import HeldRecords, Series, TopicPartition
 from streamlog.console import values
 from streamlog.console.charts import BYTES, COUNT, SECONDS, chart, combined
+from streamlog.console.group_state import state_of
 from streamlog.console.rendering import compact, moment
+from streamlog.doctor.stalls import stall_of
+from tests.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 ASCII = st.text(st.characters(max_codepoint=126))
 JSON = st.recursive(
@@ -53,6 +56,25 @@ def test_text_hides_nothing():
     assert values.preview(b"a" + "é".encode() * 200) == "a" + "é" * 99 + "…"
     assert values.preview(b"\x00\xff") == "00 ff"
     assert values.as_hex(b"ab\x00").split() == ["000000", "61", "62", "00", "ab."]
+
+
+@pytest.mark.parametrize(
+    ("lag", "changes", "state"),
+    [
+        ((3, 2), {}, ("stable", "good")),
+        ((3, 90), {}, ("behind", "warning")),
+        ((3, 2), {"idle_ms": 40_000}, ("slow", "warning")),
+        ((3, 2), {"held": (HeldRecords("t", 0, 7, 8, 5_000),)}, ("slow", "warning")),
+        ((3, 2), {"held": (HeldRecords("t", 0, 5, 6, 900_000),)}, ("stable", "good")),
+        ((3, 2), {"connected": False}, ("degraded", "warning")),
+        ((3, 900), {}, ("stuck", "critical")),
+    ],
+)
+def test_a_group_is_green_only_while_it_keeps_up(lag, changes, state):
+    """A report about a record that has been committed since then does not count."""
+    owner = member("m", TopicPartition("t", 0), **{"idle_ms": 0, **changes})
+    group = described(partition("t", 0, lag=lag, member="m"), members=(owner,))
+    assert state_of(group, stall_of(group, COMMITTED_AT_MS + 3_600_000)) == state
 
 
 def test_numbers_and_times():

@@ -1,0 +1,95 @@
+"""Keeps one user from using up what all users of the console share.
+
+Work that takes time (pages, reads of records, logins) runs in `Turns`: each caller may run a little at
+once, and waits behind its own work only. Things that are kept (sessions, surveys, cursors) have a
+limit, at which `first_to_go` picks an entry of the caller who holds the most.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Final, NamedTuple, TypeVar
+
+KeyT = TypeVar("KeyT")
+
+
+class Caller(NamedTuple):
+    """Who asks."""
+
+    account: str
+    """The user who has logged in, or else the visitor's address."""
+    browser: str = ""
+    """The cookie. It separates visitors who share an address. It is empty if none was sent."""
+
+
+NOBODY: Final = Caller("")
+
+
+class Limit(NamedTuple):
+    """How many may run at once, and how many more may wait for them."""
+
+    running: int
+    waiting: int
+
+
+class TooBusy(Exception):
+    """The caller has as much work running and waiting as it may."""
+
+
+class Turns:
+    """Limits one kind of work for each browser, for each account and, optionally, for everybody.
+
+    An account has at most `account.running` entries in the line of everybody, which is served in
+    order. So however much one account asks for, another waits for a few of its turns at most.
+
+    Invariant: `_lines` has an entry only while somebody runs or waits in it.
+    """
+
+    def __init__(
+        self, what: str, *, browser: Limit, account: Limit, everybody: Limit | None = None
+    ) -> None:
+        self._what = what
+        self._browser, self._account, self._everybody = browser, account, everybody
+        self._lines: dict[tuple[str, ...], asyncio.Semaphore] = {}
+        self._lengths = Counter[tuple[str, ...]]()
+
+    @asynccontextmanager
+    async def turn(self, caller: Caller) -> AsyncIterator[None]:
+        """Wait until the caller may run the block. Raises TooBusy."""
+        async with AsyncExitStack() as lines:
+            for key, limit, whose in (
+                (caller, self._browser, "your browser has"),
+                (caller[:1], self._account, "your user or address has"),
+                ((), self._everybody, "the console has"),
+            ):
+                if limit is not None:
+                    await lines.enter_async_context(self._in_line(key, limit, whose))
+            yield
+
+    @asynccontextmanager
+    async def _in_line(self, key: tuple[str, ...], limit: Limit, whose: str) -> AsyncIterator[None]:
+        if self._lengths[key] >= sum(limit):
+            raise TooBusy(
+                f"{whose} {sum(limit)} {self._what} in progress, which is the limit; try again soon"
+            )
+        line = self._lines.setdefault(key, asyncio.Semaphore(limit.running))
+        self._lengths[key] += 1
+        try:
+            async with line:
+                yield
+        finally:
+            self._lengths[key] -= 1
+            if not self._lengths[key]:
+                del self._lengths[key], self._lines[key]
+
+
+def first_to_go(owners: Mapping[KeyT, Caller]) -> KeyT:
+    """Return the first key of the browser with the most keys, of the account with the most keys."""
+    ((account, _),) = Counter(owner.account for owner in owners.values()).most_common(1)
+    ((caller, _),) = Counter(
+        each for each in owners.values() if each.account == account
+    ).most_common(1)
+    return next(key for key, owner in owners.items() if owner == caller)

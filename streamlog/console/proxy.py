@@ -1,0 +1,108 @@
+"""How a browser reaches the console when a reverse proxy stands between them.
+
+The console needs its path prefix, to write links, and the visitor's address, to divide its limits.
+The prefix comes from `--public-url`, or else from the header X-Forwarded-Prefix. A request is
+accepted with or without the prefix, so it does not matter whether the proxy strips it.
+
+Invariant: no page's path begins with the prefix. Otherwise a stripped path could be stripped again.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from starlette.requests import Request
+
+PREFIX_CHARACTERS_MAX: Final = 200
+_PREFIX: Final = re.compile(r"(/(?!\.\.?(/|$))[A-Za-z0-9._~-]+)*")
+_URL: Final = re.compile(
+    r"(?P<scheme>https?)://(?P<name>[a-z0-9._-]+|\[[0-9a-f:.]+\])(:(?P<port>[0-9]{1,5}))?(?=/|$)",
+    re.IGNORECASE,
+)
+_DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
+_LOOPBACK: Final = ("127.0.0.0/8", "::1")
+
+
+class Proxy:
+    """What the operator said about the proxy. Raises ValueError for an argument that is not allowed.
+
+    Args:
+        public_url: The address that visitors open, such as "https://ops.example.com/streamlog", or
+            only its path. It is empty if there is no proxy, or if the proxy sends the prefix.
+        trusted: Addresses or networks of proxies whose X-Forwarded-For is believed, besides loopback.
+        own_paths: The paths that the console serves.
+    """
+
+    def __init__(self, public_url: str, trusted: Iterable[str], own_paths: Iterable[str]) -> None:
+        self._own_paths = tuple(own_paths)
+        self._trusted = [_network(each) for each in (*_LOOPBACK, *trusted)]
+        self.scheme = self.host_name = self.host = ""
+        """The parts of the public URL. `host` has the port, as a browser's Origin does."""
+        path = public_url
+        if found := _URL.match(public_url):
+            self.scheme, self.host_name = found["scheme"].lower(), found["name"].lower()
+            has_port = found["port"] not in (None, _DEFAULT_PORTS[self.scheme])
+            self.host = f"{self.host_name}:{found['port']}" if has_port else self.host_name
+            path = public_url[found.end() :]
+        self.prefix = self._checked(path, f"--public-url {public_url!r}")
+
+    def prefix_of(self, request: Request) -> str:
+        """Return the prefix, such as "/streamlog", or "". Raises ValueError for a bad header."""
+        sent = request.headers.get("x-forwarded-prefix", "")
+        return self.prefix or self._checked(sent, f"X-Forwarded-Prefix {sent[:50]!r}")
+
+    def uses_https(self, request: Request) -> bool:
+        """Return whether the browser's connection has TLS, which the proxy may have ended."""
+        headers = request.headers
+        origin_scheme = headers.get("origin", "").partition(":")[0]
+        schemes = (self.scheme, request.url.scheme, origin_scheme, headers.get("x-forwarded-proto"))
+        return "https" in schemes
+
+    def address_of(self, request: Request) -> str:
+        """Return the visitor's IP address, or for IPv6 its /64 network, which one user may own."""
+        peer = request.client.host if request.client else ""
+        forwarded = ",".join(request.headers.getlist("x-forwarded-for")).split(",")
+        found = ""
+        # Each proxy appends the address of its caller, so only the end of the list is reliable.
+        for text in (peer, *reversed(forwarded)):
+            try:
+                address = ipaddress.ip_address(text.strip())
+            except ValueError:
+                break
+            address = getattr(address, "ipv4_mapped", None) or address
+            bits = 32 if address.version == 4 else 64
+            found = str(ipaddress.ip_network((address.packed, bits), strict=False))
+            if not any(address in network for network in self._trusted):
+                break
+        return found
+
+    def _checked(self, path: str, what: str) -> str:
+        prefix = path.removesuffix("/")
+        if len(prefix) > PREFIX_CHARACTERS_MAX or not _PREFIX.fullmatch(prefix):
+            raise ValueError(
+                f"{what} is not allowed. Give a URL such as https://ops.example.com/streamlog, or a"
+                f" path such as /streamlog of up to {PREFIX_CHARACTERS_MAX} letters, digits and ._~-/"
+            )
+        if prefix and any(without_prefix(each, prefix) != each for each in self._own_paths):
+            raise ValueError(
+                f"{what} is not allowed, because the console itself has a page under {prefix}."
+                " Choose another prefix, such as /streamlog"
+            )
+        return prefix
+
+
+def without_prefix(path: str, prefix: str) -> str:
+    """Return the console's own path for a request, whether or not the proxy stripped the prefix."""
+    return (path[len(prefix) :] or "/") if f"{path}/".startswith(f"{prefix}/") else path
+
+
+def _network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+    try:
+        return ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        raise ValueError(
+            f"--trusted-proxy {text!r} is not an IP address or a network such as 10.0.0.0/8"
+        ) from None

@@ -47,12 +47,14 @@ from streamlog.kafka.messages.list_partition_reassignments import (
     ListPartitionReassignmentsResponse,
 )
 from streamlog.kafka.messages.metadata import MetadataRequest
+from streamlog.model.log_limit import LogLimit
 
 
 def apis(parts: Parts) -> list[AnyApi]:
     """Of one node."""
+    log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
     return [
-        Api(MetadataRequest, partial(metadata.metadata, parts)),
+        Api(MetadataRequest, partial(metadata.metadata, parts, log_limit)),
         Api(DescribeClusterRequest, partial(metadata.describe_cluster, parts)),
         Api(CreateTopicsRequest, partial(topics.create_topics, parts)),
         Api(CreatePartitionsRequest, partial(topics.create_partitions, parts)),

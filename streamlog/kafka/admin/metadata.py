@@ -4,13 +4,21 @@ takes changes."""
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextlib import suppress
 from typing import Any, Final
 
 from replication.types import NodeId
+from streamlog.access.audit import address_of
 from streamlog.broker.leaders import known_leader
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.state import Partition, Topic
+from streamlog.kafka.admin.leaders import (
+    ELECTION_WAIT_MS,
+    ENTRIES_AT_ONCE,
+    await_elections,
+    is_starting,
+)
 from streamlog.kafka.admin.replicas import adding_nodes, all_nodes
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.authorized_operations import authorized_operations
@@ -32,14 +40,15 @@ from streamlog.kafka.topic_ids import NO_UUID, topic_of, uuid_of
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.address import host_of, port_of
 from streamlog.v1 import admin_service_pb2 as pb
 
-ENTRIES_AT_ONCE: Final = 500
-"""After so many topics and partitions the event loop does other work first."""
 CREATE_MS: Final = 1_000
 """For so long a request creates topics; the client asks again for the rest."""
 _BROKERS, _CONTROLLERS = 1, 2
+
+_LOG = logging.getLogger(__name__)
 
 
 def brokers(parts: Parts, listener: str) -> list[tuple[NodeId, str, int, str | None]]:
@@ -75,47 +84,50 @@ async def describe_cluster(
     return answer
 
 
-async def metadata(parts: Parts, request: Request[MetadataRequest]) -> MetadataResponse:
-    """Each topic is told once, however often it is named."""
-    return await _Answer(parts, request).make()
+async def metadata(
+    parts: Parts, log_limit: LogLimit, request: Request[MetadataRequest]
+) -> MetadataResponse:
+    """Describe each topic once, however often the request names it."""
+    found = await _Lookup(parts, log_limit, request).topics()
+    topics = (each for each in found if isinstance(each, Topic))
+    await await_elections(parts, topics, ELECTION_WAIT_MS)
+    view, call, describer = parts.cluster.view, request.call, Describer(parts, request)
+    answer = MetadataResponse(
+        brokers=[MetadataResponseBroker(*each) for each in describer.brokers],
+        cluster_id=format(view.cluster_id, "032x"),
+        controller_id=parts.settings.now.node_id,
+        topics=[await describer.topic(each) if isinstance(each, Topic) else each for each in found],
+    )
+    if request.body.include_cluster_authorized_operations:
+        allowed = authorized_operations(view, call, ResourceType.CLUSTER)
+        answer.cluster_authorized_operations = allowed
+    return answer
 
 
-class _Answer:
-    def __init__(self, parts: Parts, request: Request[MetadataRequest]) -> None:
-        self._request, self._view, self._host = request, parts.cluster.view, parts.group_host
-        self._node_id = parts.settings.now.node_id
-        self._brokers = brokers(parts, request.call.listener)
-        self._reachable = {node_id for node_id, *_ in self._brokers}
-        self._live = self._host.live_nodes()
-        self._entries = 0
-        self._encoded: dict[tuple[int, ...], bytes] = {}
-        self._creates = (
-            parts.settings.now.auto_create_topics
-            and request.body.allow_auto_topic_creation
-            and bool(request.body.topics)
-        )
+class _Lookup:
+    """Finds the topics that a Metadata request names, and creates missing ones if it may."""
+
+    def __init__(
+        self, parts: Parts, log_limit: LogLimit, request: Request[MetadataRequest]
+    ) -> None:
+        self._request, self._view, self._log_limit = request, parts.cluster.view, log_limit
+        self._creates = parts.settings.now.auto_create_topics
         self._clock, self._begun_ms = parts.clock, parts.clock.monotonic_ms()
 
-    async def make(self) -> MetadataResponse:
-        view, body, call = self._view, self._request.body, self._request.call
-        wanted: list[str | bytes]
+    async def topics(self) -> list[Topic | MetadataResponseTopic]:
+        """Return each topic, or the answer that says why it cannot be described."""
+        body, permit = self._request.body, self._request.call.permit
         if body.topics is None or not (body.topics or self._request.version):
-            wanted = [each.name for each in view.topics() if call.permit.allows(each.name)]
-        else:
-            wanted = [t.name or "" if t.topic_id == NO_UUID else t.topic_id for t in body.topics]
-        answer = MetadataResponse(
-            brokers=[MetadataResponseBroker(*each) for each in self._brokers],
-            cluster_id=format(view.cluster_id, "032x"),
-            controller_id=self._node_id,
-            topics=[await self._topic_or_error(each) for each in dict.fromkeys(wanted)],
-        )
-        if body.include_cluster_authorized_operations:
-            allowed = authorized_operations(view, call, ResourceType.CLUSTER)
-            answer.cluster_authorized_operations = allowed
-        return answer
+            return [each for each in self._view.topics() if permit.allows(each.name)]
+        wanted = (t.name or "" if t.topic_id == NO_UUID else t.topic_id for t in body.topics)
+        found = []
+        for count, each in enumerate(dict.fromkeys(wanted), start=1):
+            found.append(await self._topic_or_error(each))
+            if count % ENTRIES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return found
 
-    async def _topic_or_error(self, wanted: str | bytes) -> MetadataResponseTopic:
-        await self._count_entry()
+    async def _topic_or_error(self, wanted: str | bytes) -> Topic | MetadataResponseTopic:
         permit = self._request.call.permit
         try:
             if isinstance(wanted, bytes):
@@ -128,13 +140,26 @@ class _Answer:
                 refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, wanted)
                 permit.require(wanted)
                 check_topic_name(wanted)
-                if self._creates and not (self._view.topic(wanted) or is_internal(wanted)):
-                    refusal.error_code = ErrorCode.LEADER_NOT_AVAILABLE
-                    await self._create(wanted)
+                is_missing = not (self._view.topic(wanted) or is_internal(wanted))
+                if is_missing and self._request.body.allow_auto_topic_creation:
+                    if self._creates:
+                        refusal.error_code = ErrorCode.LEADER_NOT_AVAILABLE
+                        await self._create(wanted)
+                    else:
+                        self._log_not_created(wanted)
                 topic = self._view.topic(wanted)
         except StreamlogError as error:
             topic, refusal.error_code = None, code_of(error)
-        return await self._topic(topic) if topic else refusal
+        return topic or refusal
+
+    def _log_not_created(self, name: str) -> None:
+        """Clients only report an unknown topic, and many wait for it forever."""
+        call = self._request.call
+        if self._log_limit.allows(address_of(call), name):
+            hint = "create the topic, or set auto.create.topics = true on every node"
+            _LOG.warning(
+                "kafka_topic_not_created", extra={"topic": name, "peer": call.peer, "hint": hint}
+            )
 
     async def _create(self, name: str) -> None:
         if (left_ms := self._begun_ms + CREATE_MS - self._clock.monotonic_ms()) <= 0:
@@ -148,34 +173,53 @@ class _Answer:
             if not (error.reason is Reason.TOPIC_EXISTS or error.reason.info.retriable):
                 raise
 
-    async def _topic(self, topic: Topic) -> MetadataResponseTopic:
+
+class Describer:
+    """Describes topics with the leaders and live nodes that this node knows now."""
+
+    def __init__(self, parts: Parts, request: Request[MetadataRequest]) -> None:
+        self._parts, self._request = parts, request
+        self.brokers = brokers(parts, request.call.listener)
+        self._reachable = {node_id for node_id, *_ in self.brokers}
+        self._live = parts.group_host.live_nodes()
+        self._entries = 0
+        self._encoded: dict[tuple[int, ...], bytes] = {}
+
+    async def topic(self, topic: Topic) -> MetadataResponseTopic:
+        """A topic that awaits its first leaders has an error, and no partitions."""
+        parts, view = self._parts, self._parts.cluster.view
+        host, node_id = parts.group_host, parts.settings.now.node_id
+        encoded: list[Any] = []
+        leaderless = []
+        for partition in topic.partitions:
+            await self._count_entry()
+            leader = known_leader(host, node_id, partition.group_id, self._live)
+            if leader is None:
+                leaderless.append(partition)
+            leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
+            encoded.append(self._encoded_partition(partition, leader_id))
         answer = MetadataResponseTopic(
             name=topic.name,
-            topic_id=uuid_of(self._view, topic.topic_id),
+            topic_id=uuid_of(view, topic.topic_id),
             is_internal=is_internal(topic.name),
-            partitions=await self._partitions(topic),
+            partitions=encoded,
         )
+        if is_starting(parts, topic, leaderless):
+            answer.error_code, answer.partitions = ErrorCode.LEADER_NOT_AVAILABLE, []
         if self._request.body.include_topic_authorized_operations:
             answer.topic_authorized_operations = authorized_operations(
-                self._view, self._request.call, ResourceType.TOPIC, topic.name
+                view, self._request.call, ResourceType.TOPIC, topic.name
             )
         return answer
 
-    async def _partitions(self, topic: Topic) -> list[Any]:
-        """Encoded. Those of one leader and the same nodes differ only in their number."""
-        encoded = []
-        for partition in topic.partitions:
-            await self._count_entry()
-            leader = known_leader(self._host, self._node_id, partition.group_id, self._live)
-            leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
-            nodes = [each.node_id for each in partition.replicas]
-            alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
-            if (data := self._encoded.get(alike)) is None:
-                item = self._partition(partition, leader_id)
-                data = encode_item(item, MetadataResponse, self._request.version)
-                self._encoded[alike] = data
-            encoded.append(data[:2] + partition.number.to_bytes(4) + data[6:])
-        return encoded
+    def _encoded_partition(self, partition: Partition, leader_id: int) -> bytes:
+        """Partitions with the same leader and nodes differ only in their number."""
+        nodes = [each.node_id for each in partition.replicas]
+        alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
+        if (data := self._encoded.get(alike)) is None:
+            item = self._partition(partition, leader_id)
+            data = self._encoded[alike] = encode_item(item, MetadataResponse, self._request.version)
+        return data[:2] + partition.number.to_bytes(4) + data[6:]
 
     def _partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
         nodes, adding = all_nodes(partition), adding_nodes(partition)

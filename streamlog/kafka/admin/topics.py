@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from streamlog.broker.leaders import known_leader
 from streamlog.kafka.admin.configs import topic_configs
 from streamlog.kafka.admin.entries import grouped, invalid, only, refusing
+from streamlog.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
 from streamlog.kafka.admin.replicas import assignment
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of
@@ -30,7 +30,7 @@ DEFAULT: Final = -1
 END: Final = -1
 """As an offset."""
 SPREAD_MS: Final = 1_000
-_POLL_S: Final = 0.01
+FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 
 
 async def create_topics(
@@ -56,7 +56,8 @@ async def create_topics(
                     create.CreatableTopicConfigs(each.name, each.value, False, each.config_source)
                     for each in topic_configs(TopicConfig.from_overrides(call.config), factor)
                 ]
-    await _spread(parts, [each.name for each in results if not each.error_code])
+    changed = [each.name for each in results if not each.error_code]
+    await _spread(parts, changed, request.body.timeout_ms)
     return create.CreateTopicsResponse(topics=results)
 
 
@@ -100,7 +101,8 @@ async def create_partitions(
                 validate_only=request.body.validate_only,
             )
             await request.native("AddPartitions", call, pb.AddPartitionsResponse)
-    await _spread(parts, [each.name for each in results if not each.error_code])
+    changed = [each.name for each in results if not each.error_code]
+    await _spread(parts, changed, request.body.timeout_ms)
     return grow.CreatePartitionsResponse(results=results)
 
 
@@ -132,22 +134,20 @@ async def delete_topics(
                 result.name, result.topic_id = topic.name, uuid_of(view, topic.topic_id)
         if uuid != NO_UUID and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
-    await _spread(parts, [each.name or "" for each in results if not each.error_code])
+    await _spread(parts, [each.name or "" for each in results if not each.error_code], 0)
     return delete.DeleteTopicsResponse(responses=results)
 
 
-async def _spread(parts: Parts, names: Sequence[str]) -> None:
-    """Waits up to SPREAD_MS until the changed topics have leaders and all nodes know of the change:
-    clients go on at once, at any node."""
+async def _spread(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
+    """Wait until the changed topics have leaders and all nodes know of the change, because clients
+    continue at once, at any node. The elections get half of the time that the client waits."""
     if not names:
         return
-    view, node_id = parts.cluster.view, parts.settings.now.node_id
+    view = parts.cluster.view
+    wait_ms = min(max(timeout_ms / 2, ELECTION_WAIT_MS), FIRST_ELECTION_WAIT_MS_MAX)
+    await await_elections(parts, filter(None, map(view.topic, names)), wait_ms)
     with suppress(TimeoutError):
         async with asyncio.timeout(SPREAD_MS / 1_000):
-            for topic in filter(None, map(view.topic, names)):
-                for partition in topic.partitions:
-                    while not known_leader(parts.group_host, node_id, partition.group_id):
-                        await asyncio.sleep(_POLL_S)
             await parts.cluster.await_metadata(view.metadata_offset)
 
 

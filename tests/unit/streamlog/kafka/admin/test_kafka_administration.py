@@ -14,10 +14,8 @@ from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages import alter_configs as whole
 from streamlog.kafka.messages import alter_partition_reassignments as move
 from streamlog.kafka.messages import alter_user_scram_credentials as passwords
-from streamlog.kafka.messages import create_partitions as grow
 from streamlog.kafka.messages import create_topics as create
 from streamlog.kafka.messages import delete_records as trim
-from streamlog.kafka.messages import incremental_alter_configs as alter
 from streamlog.kafka.messages.create_acls import AclCreation, CreateAclsRequest
 from streamlog.kafka.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from streamlog.kafka.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
@@ -27,49 +25,18 @@ from streamlog.kafka.messages.describe_client_quotas import (
     DescribeClientQuotasRequest,
 )
 from streamlog.kafka.messages.describe_cluster import DescribeClusterRequest
-from streamlog.kafka.messages.describe_configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-)
 from streamlog.kafka.messages.describe_log_dirs import DescribeLogDirsRequest
 from streamlog.kafka.messages.describe_user_scram_credentials import (
     DescribeUserScramCredentialsRequest,
 )
 from streamlog.kafka.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
-from streamlog.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
+from streamlog.kafka.messages.metadata import MetadataRequest
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Operation, Quota
 from streamlog.model.cluster_version import KAFKA
 from tests.fakes.closed_world import acl, salted
+from tests.fakes.kafka_administration import altering, asking, creating, describing, errors, growing
 from tests.fakes.kafka_world import PORT, ClosedKafkaWorld
-
-
-def errors(answer):
-    """The names of all error codes in it."""
-    if isinstance(answer, list):
-        return [name for each in answer for name in errors(each)]
-    own = [ErrorCode(answer.error_code).name] if getattr(answer, "error_code", 0) else []
-    return own + errors([getattr(answer, name) for name in getattr(answer, "__slots__", ())])
-
-
-def asking(*topics, **fields):
-    named = [
-        MetadataRequestTopic(each) if isinstance(each, bytes) else MetadataRequestTopic(name=each)
-        for each in topics
-    ]
-    return MetadataRequest(named or None, **fields)
-
-
-def creating(name="new", count=-1, factor=-1, on=(), config=(), **fields):
-    assigned = [create.CreatableReplicaAssignment(*each) for each in enumerate(on)]
-    configs = [create.CreatableTopicConfig(*config)] if config else []
-    topic = create.CreatableTopic(name, count, factor, assigned, configs)
-    return create.CreateTopicsRequest([topic], **fields)
-
-
-def growing(count, *on, name="t", **fields):
-    topic = grow.CreatePartitionsTopic(name, count, [*map(grow.CreatePartitionsAssignment, on)])
-    return grow.CreatePartitionsRequest([topic], **fields)
 
 
 def deleting(name=None, uuid=bytes(16)):
@@ -80,15 +47,6 @@ def trimming(offset):
     return trim.DeleteRecordsRequest(
         [trim.DeleteRecordsTopic("t", [trim.DeleteRecordsPartition(0, offset)])]
     )
-
-
-def describing(kind, name):
-    return DescribeConfigsRequest([DescribeConfigsResource(kind, name)])
-
-
-def altering(*changes, kind=TOPIC, name="t", **fields):
-    resource = alter.AlterConfigsResource(kind, name, [alter.AlterableConfig(*c) for c in changes])
-    return alter.IncrementalAlterConfigsRequest([resource], **fields)
 
 
 def moving(nodes, name="t"):

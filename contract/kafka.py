@@ -23,42 +23,42 @@ JAR: Final = ROOT / f"var/kafka-protocol/kafka-clients-{RELEASE}.jar"
 TARGET: Final = ROOT / "streamlog/kafka/messages"
 
 VERSIONS: Final = {
-    "Produce": "3-9",
-    "Fetch": "4-17",
-    "ListOffsets": "1-7",
-    "Metadata": "0-12",
-    "OffsetCommit": "2-9",
-    "OffsetFetch": "1-9",
-    "FindCoordinator": "0-4",
+    "Produce": "0-13",
+    "Fetch": "0-18",
+    "ListOffsets": "0-10",
+    "Metadata": "0-13",
+    "OffsetCommit": "0-9",
+    "OffsetFetch": "0-9",
+    "FindCoordinator": "0-6",
     "JoinGroup": "0-9",
     "Heartbeat": "0-4",
     "LeaveGroup": "0-5",
     "SyncGroup": "0-5",
-    "DescribeGroups": "0-5",
+    "DescribeGroups": "0-6",
     "ListGroups": "0-5",
-    "SaslHandshake": "1",
+    "SaslHandshake": "0-1",
     "ApiVersions": "0-4",
-    "CreateTopics": "2-7",
-    "DeleteTopics": "1-6",
+    "CreateTopics": "0-7",
+    "DeleteTopics": "0-6",
     "DeleteRecords": "0-2",
-    "InitProducerId": "0-4",
-    "DescribeAcls": "1-3",
-    "CreateAcls": "1-3",
-    "DeleteAcls": "1-3",
-    "DescribeConfigs": "1-4",
+    "InitProducerId": "0-5",
+    "DescribeAcls": "0-3",
+    "CreateAcls": "0-3",
+    "DeleteAcls": "0-3",
+    "DescribeConfigs": "0-4",
     "AlterConfigs": "0-2",
-    "DescribeLogDirs": "1-4",
+    "DescribeLogDirs": "0-4",
     "SaslAuthenticate": "0-2",
     "CreatePartitions": "0-3",
     "DeleteGroups": "0-2",
     "IncrementalAlterConfigs": "0-1",
-    "AlterPartitionReassignments": "0",
+    "AlterPartitionReassignments": "0-1",
     "ListPartitionReassignments": "0",
     "OffsetDelete": "0",
     "DescribeClientQuotas": "0-1",
     "DescribeUserScramCredentials": "0",
     "AlterUserScramCredentials": "0",
-    "DescribeCluster": "0-1",
+    "DescribeCluster": "0-2",
     "ConsumerGroupHeartbeat": "0-1",
     "ConsumerGroupDescribe": "0-1",
     "ShareGroupHeartbeat": "1",
@@ -67,7 +67,23 @@ VERSIONS: Final = {
     "ConsumerProtocolSubscription": "0-3",
     "ConsumerProtocolAssignment": "0-3",
 }
-"""That are served, by API; the last two travel within the messages of groups."""
+"""The versions that are served: all that Kafka 3.9 or this release serves. The last two messages
+travel within the messages of groups."""
+
+_REMOVED: Final = {
+    "ListOffsetsPartition": ("Timestamp", "MaxNumOffsets", "int32", "0", "1"),
+    "ListOffsetsPartitionResponse": ("ErrorCode", "OldStyleOffsets", "[]int64", "0", ""),
+    "OffsetCommitRequestPartition": ("CommittedOffset", "CommitTimestamp", "int64", "1", "-1"),
+    "DescribeConfigsResourceResult": ("ReadOnly", "IsDefault", "bool", "0", ""),
+}
+"""Fields that left the schemas when Kafka 4.0 dropped their versions. For each structure: the field
+before it, and its name, type, versions and default."""
+_KEYWORD_ONLY: Final = {
+    *((structure, removed[1]) for structure, removed in _REMOVED.items()),
+    ("TopicProduceData", "TopicId"),
+    ("TopicProduceResponse", "TopicId"),
+}
+"""Fields that few versions have. They take no position among the arguments of their class."""
 
 _TYPES: Final = {
     **dict.fromkeys(("int8", "int16", "int32", "int64"), ("int", "0")),
@@ -96,7 +112,7 @@ def module(schemas: list[dict[str, Any]], served: range) -> str:
     """The source of these messages; a class that both have is written once."""
     lines = [_HEAD]
     for schema in schemas:
-        if _versions(schema["validVersions"], served) != served:
+        if served[-1] not in _versions(schema["validVersions"]):
             raise ValueError(f"{schema['name']} has only the versions {schema['validVersions']}")
         head = [f"KEY = {schema['apiKey']}"] if "apiKey" in schema else []
         head.append(f"VERSIONS = {served}")
@@ -113,15 +129,22 @@ def _classes(
 ) -> Iterator[str]:
     """A class, after those of its fields."""
     body = list(head)
-    for field in fields:
+    for field in _with_removed(name, fields):
         if "tag" not in field and (versions := _versions(field["versions"], served)):
             if "fields" in field:
                 yield from _classes(field["type"].removeprefix("[]"), [], field["fields"], versions)
-            body.append(_field(field, versions, served))
+            body.append(_field(field, versions, served, (name, field["name"]) in _KEYWORD_ONLY))
     yield "\n    ".join([f"@dataclass(slots=True)\nclass {name}:", *body])
 
 
-def _field(field: dict[str, Any], versions: range, served: range) -> str:
+def _with_removed(structure: str, fields: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    for field in fields:
+        yield field
+        if (removed := _REMOVED.get(structure)) and removed[0] == field["name"]:
+            yield dict(zip(("name", "type", "versions", "default"), removed[1:], strict=True))
+
+
+def _field(field: dict[str, Any], versions: range, served: range, is_keyword_only: bool) -> str:
     item = field["type"].removeprefix("[]").replace("records", "bytes")
     nullable = _versions(field.get("nullableVersions", "none"), versions)
     given = str(field.get("default", ""))
@@ -144,6 +167,8 @@ def _field(field: dict[str, Any], versions: range, served: range) -> str:
     if nullable:
         annotation += " | None"
         arguments.append(f"null_since={nullable.start}")
+    if is_keyword_only:
+        arguments.append("kw_only=True")
     return f"{snake_case(field['name'])}: {annotation} = wire({', '.join(arguments)})"
 
 

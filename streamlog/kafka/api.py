@@ -99,8 +99,6 @@ class Api(Generic[MessageT]):
     """None: the client expects no answer. It is cancelled when the connection ends."""
     refused: Callable[[Request[MessageT], StreamlogError], Message] | None = None
     """The answer when the rule or the handler raises; without it the connection is closed."""
-    shown_from: int | None = None
-    """A version below those that are served, for clients that conclude something from it."""
 
     @property
     def name(self) -> str:

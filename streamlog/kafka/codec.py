@@ -57,14 +57,20 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 def wire(
-    kind: object, default: object, *, since: int = 0, before: int = _NEVER, null_since: int = _NEVER
+    kind: object,
+    default: object,
+    *,
+    since: int = 0,
+    before: int = _NEVER,
+    null_since: int = _NEVER,
+    kw_only: bool = False,
 ) -> Any:
     """A field; `kind` is a name of the table or a dataclass, or for an array a list of one. Bytes
     are in no repr: records and secrets travel in them."""
     metadata = {"kind": kind, "versions": range(since, before), "null_since": null_since}
     if isinstance(default, type):
         return field(default_factory=default, metadata=metadata)
-    return field(default=default, repr=kind != "bytes", metadata=metadata)
+    return field(default=default, repr=kind != "bytes", metadata=metadata, kw_only=kw_only)
 
 
 def encode(message: Message, version: int, header: bytes = b"") -> bytes:

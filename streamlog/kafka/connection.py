@@ -110,7 +110,7 @@ class Connection:
         try:
             async with self._running:
                 while (start := await self._frames.next_frame()) is not None:
-                    await self._take(*start)
+                    await self._take(start[0], self._handshake.key_of(start[1]))
                     if not self._user and self.session.user:
                         self._claim(self.session.user)
         except Exception as error:
@@ -166,7 +166,7 @@ class Connection:
             await self._shared.requests.take(size, self._user)
         with self._holding(self._shared.requests, size):
             try:
-                frame = Frame.decoded(api.request, await self._frames.receive())
+                frame = self._handshake.decoded(api, await self._frames.receive())
             except Malformed as error:
                 raise CloseConnection(f"malformed {api.name} request: {error}") from None
             if overlaps:

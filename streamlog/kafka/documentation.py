@@ -17,7 +17,8 @@ _HEAD = """# Kafka's APIs and versions
 What a Kafka listener serves; generated, and compared with a node's answer by a test. Any other request
 closes its connection. [access-rules.md](access-rules.md#kafka) has the rights that each needs.
 
-ApiVersions shows Produce and SaslHandshake from version 0, which librdkafka looks for and does not use.
+Each API is served in every version that Kafka 3.9 or Kafka 4.1 serves, except for the preview of share
+groups in 3.9. Clients that infer a Kafka release from ApiVersions, or use fixed versions, therefore work.
 
 | key | API | versions |
 |---|---|---|

@@ -16,6 +16,7 @@ from typing import Final
 from streamlog.kafka.codec import Malformed, Message, Reader, encode
 from streamlog.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.kafka.messages.produce import ProduceRequest
+from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateResponse
 
 CLIENT_ID_BYTES_MAX: Final = 255
 """The rest is dropped."""
@@ -23,6 +24,7 @@ PRODUCE_START_BYTES: Final = 33 << 10
 """Enough for the longest client id, and for what `produce_terms` reads behind it."""
 _HEADER: Final = struct.Struct(">hhih")
 _TERMS: Final = struct.Struct(">hi")
+_TRANSACTIONAL_ID_SINCE: Final = 3
 
 
 @dataclass(slots=True)
@@ -52,7 +54,7 @@ class Frame:
         body = reader.message(kind, version)
         return cls(version, correlation_id, client_id, body, reader.elements)
 
-    def answer(self, response: Message) -> bytes:
+    def answer(self, response: Message) -> bytes | None:
         """The frame of its response."""
         version = self.version if self.version in response.VERSIONS else 0
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
@@ -69,6 +71,8 @@ def produce_terms(start: bytes) -> tuple[int, int]:
         if version in ProduceRequest.FLEXIBLE:
             reader.skip_tagged_fields()
             id_size = reader.varint() - 1
+        elif version < _TRANSACTIONAL_ID_SINCE:
+            id_size = 0
         else:
             id_size = int.from_bytes(reader.take(2), signed=True)
         reader.take(max(id_size, 0))  # The transactional id.
@@ -76,6 +80,17 @@ def produce_terms(start: bytes) -> tuple[int, int]:
     except Malformed:
         return -1, 0
     return acks, timeout_ms
+
+
+class BareToken(Frame):
+    """A SASL token after SaslHandshake 0. Both sides send tokens as frames without any header."""
+
+    __slots__ = ()
+
+    def answer(self, response: Message) -> bytes | None:
+        """A refusal has no frame: the connection is closed."""
+        assert isinstance(response, SaslAuthenticateResponse)
+        return None if response.error_code else response.auth_bytes
 
 
 def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:

@@ -23,6 +23,7 @@ from streamlog.access.ports import Claims
 from streamlog.access.session import Session
 from streamlog.kafka.api import AnyApi, Api, Request
 from streamlog.kafka.errors import ErrorCode
+from streamlog.kafka.frames import BareToken, Frame
 from streamlog.kafka.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -66,8 +67,7 @@ class Handshake:
         self._challenge: Challenge | None = None
         own: list[AnyApi] = [
             Api(ApiVersionsRequest, self._api_versions),
-            # librdkafka looks for version 0, and then uses 1.
-            Api(SaslHandshakeRequest, self._choose, shown_from=0),
+            Api(SaslHandshakeRequest, self._choose),
             Api(SaslAuthenticateRequest, self._authenticate),
         ]
         self.apis = {api.request.KEY: api for api in (*apis, *own)}
@@ -76,6 +76,18 @@ class Handshake:
         """Of the login that is under way."""
         self.refusal = ""
         """Why the connection ends after the answer."""
+        self._bare_client_id: str | None = None
+        """The client id of SaslHandshake 0 while its login is under way; its tokens carry none."""
+
+    def key_of(self, first_bytes: int) -> int:
+        """Return the key of the API that handles the next frame, which begins with these two bytes."""
+        return first_bytes if self._bare_client_id is None else SaslAuthenticateRequest.KEY
+
+    def decoded(self, api: AnyApi, data: bytes) -> Frame:
+        """Decode the next frame. Raises Malformed."""
+        if self._bare_client_id is None:
+            return Frame.decoded(api.request, data)
+        return BareToken(0, 0, self._bare_client_id, SaslAuthenticateRequest(data), 0)
 
     async def _api_versions(self, request: Request[ApiVersionsRequest]) -> ApiVersionsResponse:
         self.software = request.body.client_software_name
@@ -95,6 +107,7 @@ class Handshake:
             self.refusal = f"the mechanism {wanted[:20]!r} is none of {', '.join(self._offered)}"
             self.refusal += ": it needs TLS" if wanted == PLAIN else ""
         self.mechanism = wanted
+        self._bare_client_id = request.call.client_id if request.version == 0 else None
         return SaslHandshakeResponse(code, self._offered)
 
     async def _authenticate(
@@ -118,7 +131,7 @@ class Handshake:
             self._refused("Kafka/SaslAuthenticate", error.reason.name)
             self.refusal = error.message
             return SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, self.refusal)
-        self.mechanism, self._challenge = "", None
+        self.mechanism, self._challenge, self._bare_client_id = "", None, None
         response = SaslAuthenticateResponse(auth_bytes=final)
         if isinstance(claims := identity.proof, Claims):
             left_ms = claims.expires_at_ms - self._clock.wall_ms()
@@ -139,5 +152,4 @@ class Handshake:
 
 def _shown(api: AnyApi) -> ApiVersion:
     versions = api.request.VERSIONS
-    first = versions[0] if api.shown_from is None else api.shown_from
-    return ApiVersion(api.request.KEY, first, versions[-1])
+    return ApiVersion(api.request.KEY, versions[0], versions[-1])

@@ -124,19 +124,27 @@ def native_to_kafka(serialized: bytes) -> bytes:
     parts: list[bytes] = []
     record_set = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor())
     for number, record in enumerate(record_set.records):
-        fields = [
-            b"\0",
-            _varint(record.timestamp_delta_ms),
-            _varint(number),
-            _sized(record.key if record.HasField("key") else None),
-            _sized(record.value if record.HasField("value") else None),
-            _varint(len(record.headers)),
-        ]
-        for header in record.headers:
-            value = header.value if header.HasField("value") else None
-            fields += _sized(header.name.encode()), _sized(value)
-        parts.append(_sized(b"".join(fields)))
+        key = record.key if record.HasField("key") else None
+        value = record.value if record.HasField("value") else None
+        headers = [(h.name, h.value if h.HasField("value") else None) for h in record.headers]
+        converted = KafkaRecord(number, record.timestamp_delta_ms, key, value, headers)
+        parts.append(kafka_record_bytes(converted))
     return b"".join(parts)
+
+
+def kafka_record_bytes(record: KafkaRecord) -> bytes:
+    """Return the record as it stands in a batch, with its length before it."""
+    fields = [
+        b"\0",
+        _varint(record.timestamp_delta_ms),
+        _varint(record.offset_delta),
+        _sized(record.key),
+        _sized(record.value),
+        _varint(len(record.headers)),
+    ]
+    for name, value in record.headers:
+        fields += _sized(name.encode()), _sized(value)
+    return _sized(b"".join(fields))
 
 
 def _native(record: KafkaRecord, offset_delta: int) -> Record:

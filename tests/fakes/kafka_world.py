@@ -9,6 +9,7 @@ from replication.ports import CallFailed
 from streamlog.kafka.connection import SERVICE
 from streamlog.kafka.frames import request_frame
 from streamlog.kafka.messages.fetch import FetchRequest
+from streamlog.kafka.messages.produce import ProduceRequest
 from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
 from streamlog.kafka.messages.sasl_handshake import SaslHandshakeRequest
 from streamlog.kafka.service import METHOD
@@ -44,8 +45,10 @@ class KafkaConnection:
             self._world.complete(self._stream.send(frame))
 
     def send(self, body, version=None):
-        """By default in the newest version; a Fetch that names its topics in the last that can."""
+        """By default in the newest version; a Fetch or Produce that names topics in the last that can."""
         if version is None and isinstance(body, FetchRequest) and any(t.topic for t in body.topics):
+            version = 12
+        if version is None and isinstance(body, ProduceRequest):
             version = 12
         version = body.VERSIONS[-1] if version is None else version
         self._sent.append((body, version))

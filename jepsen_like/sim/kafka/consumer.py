@@ -50,7 +50,7 @@ class KafkaConsumer:
         self._client, self._recorder, self._counts, self._polled = client, recorder, counts, polled
         self._places = [_Place(number) for number in range(client.options.partitions)]
         self._rack = client.options.reader_rack
-        self._version = rng.choice([v for v in FetchRequest.VERSIONS if v >= 11 or not self._rack])
+        self._version = rng.choice(range(11 if self._rack else 4, 18))  # Those with batches.
         self._min_bytes = rng.choice([1, 1, 2_000])
         self._max_bytes = rng.choice([1_000, 20_000, 1 << 20])
 

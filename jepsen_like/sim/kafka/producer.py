@@ -76,7 +76,7 @@ class KafkaProducer:
         self._client, self._recorder, self._counts = client, recorder, counts
         self._idempotent, self._id = idempotent, -1
         self._compression = rng.choice(COMPRESSIONS)
-        self._version = rng.choice(ProduceRequest.VERSIONS)
+        self._version = rng.choice(range(3, 10))  # Those with batches and topic names.
         self._batch_records = rng.choice([1, 4, 20])
         self._commit_ms = rng.choice([100, 30_000])
         self._delivery_s = rng.choice([0.5, 3.0, math.inf]) if client.is_java else math.inf

@@ -71,7 +71,7 @@ def apis(parts: Parts) -> list[AnyApi]:
         ),
         Api(
             AlterPartitionReassignmentsRequest,
-            replicas.alter_reassignments,
+            partial(replicas.alter_reassignments, parts),
             as_a_whole(AlterPartitionReassignmentsResponse),
         ),
         Api(

@@ -75,7 +75,7 @@ def _config(name: str, value: str, source: int, *, read_only: bool = False) -> C
         kind = _BOOLEAN
     else:
         kind = _STRING if name.endswith((".type", ".rack")) else _LONG
-    return Config(name, value, read_only, source, config_type=kind)
+    return Config(name, value, read_only, source, config_type=kind, is_default=source == _DEFAULT)
 
 
 async def describe_configs(

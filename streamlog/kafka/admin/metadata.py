@@ -51,13 +51,15 @@ _BROKERS, _CONTROLLERS = 1, 2
 _LOG = logging.getLogger(__name__)
 
 
-def brokers(parts: Parts, listener: str) -> list[tuple[NodeId, str, int, str | None]]:
-    """Id, host, port and rack of the nodes that live and have that listener."""
+def brokers(
+    parts: Parts, listener: str, *, with_dead: bool = False
+) -> list[tuple[NodeId, str, int, str | None]]:
+    """Return id, host, port and rack of the nodes that have this listener, by default the live ones."""
     live = parts.group_host.live_nodes()
     return [
         (node.node_id, host_of(at), port_of(at), node.rack or None)
         for node in parts.cluster.view.nodes()
-        if node.node_id in live and (at := dict(node.listeners).get(listener))
+        if (with_dead or node.node_id in live) and (at := dict(node.listeners).get(listener))
     ]
 
 
@@ -73,10 +75,14 @@ async def describe_cluster(
             else ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
             error_message="every node is a broker: give it as bootstrap.servers",
         )
+    live = parts.group_host.live_nodes()
     answer = DescribeClusterResponse(
         cluster_id=format(view.cluster_id, "032x"),
         controller_id=parts.settings.now.node_id,
-        brokers=[DescribeClusterBroker(*each) for each in brokers(parts, call.listener)],
+        brokers=[
+            DescribeClusterBroker(*each, is_fenced=each[0] not in live)
+            for each in brokers(parts, call.listener, with_dead=request.body.include_fenced_brokers)
+        ],
     )
     if request.body.include_cluster_authorized_operations:
         allowed = authorized_operations(view, call, ResourceType.CLUSTER)

@@ -13,7 +13,7 @@ from streamlog.kafka.errors import ErrorCode, code_of
 from streamlog.kafka.messages import alter_partition_reassignments as alter
 from streamlog.kafka.messages import describe_log_dirs as dirs
 from streamlog.kafka.messages import list_partition_reassignments as moves
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import admin_service_pb2 as pb
 
 LOG_DIR: Final = "/data"
@@ -85,6 +85,7 @@ def _move(partition: Partition) -> moves.OngoingPartitionReassignment:
 
 
 async def alter_reassignments(
+    parts: Parts,
     request: Request[alter.AlterPartitionReassignmentsRequest],
 ) -> alter.AlterPartitionReassignmentsResponse:
     """Returns when the moves are committed; the copies follow."""
@@ -97,7 +98,23 @@ async def alter_reassignments(
                 if each.replicas is None:
                     raise invalid("a move is not cancelled: assign the former nodes again")
                 wanted = assignment(topic.name, each.partition_index, each.replicas)
+                if not request.body.allow_replication_factor_change:
+                    _check_same_factor(parts, wanted)
                 call = pb.MovePartitionsRequest(assignments=[wanted])
                 await request.native("MovePartitions", call, pb.MovePartitionsResponse)
         topics.append(alter.ReassignableTopicResponse(topic.name, results))
-    return alter.AlterPartitionReassignmentsResponse(responses=topics)
+    return alter.AlterPartitionReassignmentsResponse(
+        allow_replication_factor_change=request.body.allow_replication_factor_change,
+        responses=topics,
+    )
+
+
+def _check_same_factor(parts: Parts, wanted: pb.PartitionAssignment) -> None:
+    topic = parts.cluster.view.topic(wanted.topic)
+    partition = parts.cluster.view.partition(topic.topic_id, wanted.partition) if topic else None
+    if partition and len(wanted.node_ids) != len(partition.replicas):
+        raise StreamlogError(
+            Reason.INVALID_REPLICATION_FACTOR,
+            f"the assignment names {len(wanted.node_ids)} nodes, but the partition has"
+            f" {len(partition.replicas)} replicas and the request allows no change of that number",
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from consumer_groups.coordinator.classic import ClassicPhase, classic_phase
 from consumer_groups.coordinator.queries import GroupPhase, group_phase
@@ -29,6 +30,9 @@ from streamlog.kafka.messages.list_groups import ListedGroup, ListGroupsRequest,
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import StreamlogError
 from streamlog.v1 import group_service_pb2 as pb
+
+NOT_FOUND_SINCE: Final = 6
+"""Older versions of DescribeGroups describe an unknown group as dead, without an error."""
 
 
 async def list_groups(parts: Parts, request: Request[ListGroupsRequest]) -> ListGroupsResponse:
@@ -77,6 +81,9 @@ async def _describe(
         )
     except StreamlogError as error:
         return DescribedGroup(code_of(error, coordinator=True), group_id=name)
+    if group is None and request.version >= NOT_FOUND_SINCE:
+        why = f"no consumer group is named {name!r}"
+        return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, why, name, "Dead")
     answer = _described(group) if group else DescribedGroup(group_id=name, group_state="Dead")
     if request.body.include_authorized_operations:
         view, call = parts.cluster.view, request.call

@@ -21,9 +21,10 @@ class ReassignableTopic:
 @dataclass(slots=True)
 class AlterPartitionReassignmentsRequest(Message):
     KEY = 45
-    VERSIONS = range(1)
-    FLEXIBLE = range(1)
+    VERSIONS = range(2)
+    FLEXIBLE = range(2)
     timeout_ms: int = wire("int32", 60000)
+    allow_replication_factor_change: bool = wire("bool", True, since=1)
     topics: Sequence[ReassignableTopic] = wire([ReassignableTopic], ())
 
 
@@ -43,9 +44,10 @@ class ReassignableTopicResponse:
 @dataclass(slots=True)
 class AlterPartitionReassignmentsResponse(Message):
     KEY = 45
-    VERSIONS = range(1)
-    FLEXIBLE = range(1)
+    VERSIONS = range(2)
+    FLEXIBLE = range(2)
     throttle_time_ms: int = wire("int32", 0)
+    allow_replication_factor_change: bool = wire("bool", True, since=1)
     error_code: int = wire("int16", 0)
     error_message: str | None = wire("string", None, null_since=0)
     responses: Sequence[ReassignableTopicResponse] = wire([ReassignableTopicResponse], ())

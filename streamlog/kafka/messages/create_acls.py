@@ -10,7 +10,7 @@ from streamlog.kafka.codec import Message, wire
 class AclCreation:
     resource_type: int = wire("int8", 0)
     resource_name: str = wire("string", "")
-    resource_pattern_type: int = wire("int8", 3)
+    resource_pattern_type: int = wire("int8", 3, since=1)
     principal: str = wire("string", "")
     host: str = wire("string", "")
     operation: int = wire("int8", 0)
@@ -20,7 +20,7 @@ class AclCreation:
 @dataclass(slots=True)
 class CreateAclsRequest(Message):
     KEY = 30
-    VERSIONS = range(1, 4)
+    VERSIONS = range(4)
     FLEXIBLE = range(2, 4)
     creations: Sequence[AclCreation] = wire([AclCreation], ())
 
@@ -28,13 +28,13 @@ class CreateAclsRequest(Message):
 @dataclass(slots=True)
 class AclCreationResult:
     error_code: int = wire("int16", 0)
-    error_message: str | None = wire("string", None, null_since=1)
+    error_message: str | None = wire("string", None, null_since=0)
 
 
 @dataclass(slots=True)
 class CreateAclsResponse(Message):
     KEY = 30
-    VERSIONS = range(1, 4)
+    VERSIONS = range(4)
     FLEXIBLE = range(2, 4)
     throttle_time_ms: int = wire("int32", 0)
     results: Sequence[AclCreationResult] = wire([AclCreationResult], ())

@@ -15,7 +15,7 @@ class CreatableReplicaAssignment:
 @dataclass(slots=True)
 class CreatableTopicConfig:
     name: str = wire("string", "")
-    value: str | None = wire("string", None, null_since=2)
+    value: str | None = wire("string", None, null_since=0)
 
 
 @dataclass(slots=True)
@@ -30,11 +30,11 @@ class CreatableTopic:
 @dataclass(slots=True)
 class CreateTopicsRequest(Message):
     KEY = 19
-    VERSIONS = range(2, 8)
+    VERSIONS = range(8)
     FLEXIBLE = range(5, 8)
     topics: Sequence[CreatableTopic] = wire([CreatableTopic], ())
     timeout_ms: int = wire("int32", 60000)
-    validate_only: bool = wire("bool", False)
+    validate_only: bool = wire("bool", False, since=1)
 
 
 @dataclass(slots=True)
@@ -51,7 +51,7 @@ class CreatableTopicResult:
     name: str = wire("string", "")
     topic_id: bytes = wire("uuid", bytes(16), since=7)
     error_code: int = wire("int16", 0)
-    error_message: str | None = wire("string", None, null_since=2)
+    error_message: str | None = wire("string", None, since=1, null_since=1)
     num_partitions: int = wire("int32", -1, since=5)
     replication_factor: int = wire("int16", -1, since=5)
     configs: Sequence[CreatableTopicConfigs] | None = wire(
@@ -62,7 +62,7 @@ class CreatableTopicResult:
 @dataclass(slots=True)
 class CreateTopicsResponse(Message):
     KEY = 19
-    VERSIONS = range(2, 8)
+    VERSIONS = range(8)
     FLEXIBLE = range(5, 8)
-    throttle_time_ms: int = wire("int32", 0)
+    throttle_time_ms: int = wire("int32", 0, since=2)
     topics: Sequence[CreatableTopicResult] = wire([CreatableTopicResult], ())

@@ -9,10 +9,10 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class DeleteAclsFilter:
     resource_type_filter: int = wire("int8", 0)
-    resource_name_filter: str | None = wire("string", None, null_since=1)
-    pattern_type_filter: int = wire("int8", 3)
-    principal_filter: str | None = wire("string", None, null_since=1)
-    host_filter: str | None = wire("string", None, null_since=1)
+    resource_name_filter: str | None = wire("string", None, null_since=0)
+    pattern_type_filter: int = wire("int8", 3, since=1)
+    principal_filter: str | None = wire("string", None, null_since=0)
+    host_filter: str | None = wire("string", None, null_since=0)
     operation: int = wire("int8", 0)
     permission_type: int = wire("int8", 0)
 
@@ -20,7 +20,7 @@ class DeleteAclsFilter:
 @dataclass(slots=True)
 class DeleteAclsRequest(Message):
     KEY = 31
-    VERSIONS = range(1, 4)
+    VERSIONS = range(4)
     FLEXIBLE = range(2, 4)
     filters: Sequence[DeleteAclsFilter] = wire([DeleteAclsFilter], ())
 
@@ -28,10 +28,10 @@ class DeleteAclsRequest(Message):
 @dataclass(slots=True)
 class DeleteAclsMatchingAcl:
     error_code: int = wire("int16", 0)
-    error_message: str | None = wire("string", None, null_since=1)
+    error_message: str | None = wire("string", None, null_since=0)
     resource_type: int = wire("int8", 0)
     resource_name: str = wire("string", "")
-    pattern_type: int = wire("int8", 3)
+    pattern_type: int = wire("int8", 3, since=1)
     principal: str = wire("string", "")
     host: str = wire("string", "")
     operation: int = wire("int8", 0)
@@ -41,14 +41,14 @@ class DeleteAclsMatchingAcl:
 @dataclass(slots=True)
 class DeleteAclsFilterResult:
     error_code: int = wire("int16", 0)
-    error_message: str | None = wire("string", None, null_since=1)
+    error_message: str | None = wire("string", None, null_since=0)
     matching_acls: Sequence[DeleteAclsMatchingAcl] = wire([DeleteAclsMatchingAcl], ())
 
 
 @dataclass(slots=True)
 class DeleteAclsResponse(Message):
     KEY = 31
-    VERSIONS = range(1, 4)
+    VERSIONS = range(4)
     FLEXIBLE = range(2, 4)
     throttle_time_ms: int = wire("int32", 0)
     filter_results: Sequence[DeleteAclsFilterResult] = wire([DeleteAclsFilterResult], ())

@@ -15,7 +15,7 @@ class DeleteTopicState:
 @dataclass(slots=True)
 class DeleteTopicsRequest(Message):
     KEY = 20
-    VERSIONS = range(1, 7)
+    VERSIONS = range(7)
     FLEXIBLE = range(4, 7)
     topics: Sequence[DeleteTopicState] = wire([DeleteTopicState], (), since=6)
     topic_names: Sequence[str] = wire(["string"], (), before=6)
@@ -33,7 +33,7 @@ class DeletableTopicResult:
 @dataclass(slots=True)
 class DeleteTopicsResponse(Message):
     KEY = 20
-    VERSIONS = range(1, 7)
+    VERSIONS = range(7)
     FLEXIBLE = range(4, 7)
-    throttle_time_ms: int = wire("int32", 0)
+    throttle_time_ms: int = wire("int32", 0, since=1)
     responses: Sequence[DeletableTopicResult] = wire([DeletableTopicResult], ())

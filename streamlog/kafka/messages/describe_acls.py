@@ -9,13 +9,13 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class DescribeAclsRequest(Message):
     KEY = 29
-    VERSIONS = range(1, 4)
+    VERSIONS = range(4)
     FLEXIBLE = range(2, 4)
     resource_type_filter: int = wire("int8", 0)
-    resource_name_filter: str | None = wire("string", None, null_since=1)
-    pattern_type_filter: int = wire("int8", 3)
-    principal_filter: str | None = wire("string", None, null_since=1)
-    host_filter: str | None = wire("string", None, null_since=1)
+    resource_name_filter: str | None = wire("string", None, null_since=0)
+    pattern_type_filter: int = wire("int8", 3, since=1)
+    principal_filter: str | None = wire("string", None, null_since=0)
+    host_filter: str | None = wire("string", None, null_since=0)
     operation: int = wire("int8", 0)
     permission_type: int = wire("int8", 0)
 
@@ -32,16 +32,16 @@ class AclDescription:
 class DescribeAclsResource:
     resource_type: int = wire("int8", 0)
     resource_name: str = wire("string", "")
-    pattern_type: int = wire("int8", 3)
+    pattern_type: int = wire("int8", 3, since=1)
     acls: Sequence[AclDescription] = wire([AclDescription], ())
 
 
 @dataclass(slots=True)
 class DescribeAclsResponse(Message):
     KEY = 29
-    VERSIONS = range(1, 4)
+    VERSIONS = range(4)
     FLEXIBLE = range(2, 4)
     throttle_time_ms: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
-    error_message: str | None = wire("string", None, null_since=1)
+    error_message: str | None = wire("string", None, null_since=0)
     resources: Sequence[DescribeAclsResource] = wire([DescribeAclsResource], ())

@@ -9,10 +9,11 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class DescribeClusterRequest(Message):
     KEY = 60
-    VERSIONS = range(2)
-    FLEXIBLE = range(2)
+    VERSIONS = range(3)
+    FLEXIBLE = range(3)
     include_cluster_authorized_operations: bool = wire("bool", False)
     endpoint_type: int = wire("int8", 1, since=1)
+    include_fenced_brokers: bool = wire("bool", False, since=2)
 
 
 @dataclass(slots=True)
@@ -21,13 +22,14 @@ class DescribeClusterBroker:
     host: str = wire("string", "")
     port: int = wire("int32", 0)
     rack: str | None = wire("string", None, null_since=0)
+    is_fenced: bool = wire("bool", False, since=2)
 
 
 @dataclass(slots=True)
 class DescribeClusterResponse(Message):
     KEY = 60
-    VERSIONS = range(2)
-    FLEXIBLE = range(2)
+    VERSIONS = range(3)
+    FLEXIBLE = range(3)
     throttle_time_ms: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
     error_message: str | None = wire("string", None, null_since=0)

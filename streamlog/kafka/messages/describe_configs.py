@@ -10,16 +10,16 @@ from streamlog.kafka.codec import Message, wire
 class DescribeConfigsResource:
     resource_type: int = wire("int8", 0)
     resource_name: str = wire("string", "")
-    configuration_keys: Sequence[str] | None = wire(["string"], (), null_since=1)
+    configuration_keys: Sequence[str] | None = wire(["string"], (), null_since=0)
 
 
 @dataclass(slots=True)
 class DescribeConfigsRequest(Message):
     KEY = 32
-    VERSIONS = range(1, 5)
+    VERSIONS = range(5)
     FLEXIBLE = range(4, 5)
     resources: Sequence[DescribeConfigsResource] = wire([DescribeConfigsResource], ())
-    include_synonyms: bool = wire("bool", False)
+    include_synonyms: bool = wire("bool", False, since=1)
     include_documentation: bool = wire("bool", False, since=3)
 
 
@@ -33,11 +33,12 @@ class DescribeConfigsSynonym:
 @dataclass(slots=True)
 class DescribeConfigsResourceResult:
     name: str = wire("string", "")
-    value: str | None = wire("string", None, null_since=1)
+    value: str | None = wire("string", None, null_since=0)
     read_only: bool = wire("bool", False)
-    config_source: int = wire("int8", -1)
+    is_default: bool = wire("bool", False, before=1, kw_only=True)
+    config_source: int = wire("int8", -1, since=1)
     is_sensitive: bool = wire("bool", False)
-    synonyms: Sequence[DescribeConfigsSynonym] = wire([DescribeConfigsSynonym], ())
+    synonyms: Sequence[DescribeConfigsSynonym] = wire([DescribeConfigsSynonym], (), since=1)
     config_type: int = wire("int8", 0, since=3)
     documentation: str | None = wire("string", None, since=3, null_since=3)
 
@@ -45,7 +46,7 @@ class DescribeConfigsResourceResult:
 @dataclass(slots=True)
 class DescribeConfigsResult:
     error_code: int = wire("int16", 0)
-    error_message: str | None = wire("string", None, null_since=1)
+    error_message: str | None = wire("string", None, null_since=0)
     resource_type: int = wire("int8", 0)
     resource_name: str = wire("string", "")
     configs: Sequence[DescribeConfigsResourceResult] = wire([DescribeConfigsResourceResult], ())
@@ -54,7 +55,7 @@ class DescribeConfigsResult:
 @dataclass(slots=True)
 class DescribeConfigsResponse(Message):
     KEY = 32
-    VERSIONS = range(1, 5)
+    VERSIONS = range(5)
     FLEXIBLE = range(4, 5)
     throttle_time_ms: int = wire("int32", 0)
     results: Sequence[DescribeConfigsResult] = wire([DescribeConfigsResult], ())

@@ -9,8 +9,8 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class DescribeGroupsRequest(Message):
     KEY = 15
-    VERSIONS = range(6)
-    FLEXIBLE = range(5, 6)
+    VERSIONS = range(7)
+    FLEXIBLE = range(5, 7)
     groups: Sequence[str] = wire(["string"], ())
     include_authorized_operations: bool = wire("bool", False, since=3)
 
@@ -28,6 +28,7 @@ class DescribedGroupMember:
 @dataclass(slots=True)
 class DescribedGroup:
     error_code: int = wire("int16", 0)
+    error_message: str | None = wire("string", None, since=6, null_since=6)
     group_id: str = wire("string", "")
     group_state: str = wire("string", "")
     protocol_type: str = wire("string", "")
@@ -39,7 +40,7 @@ class DescribedGroup:
 @dataclass(slots=True)
 class DescribeGroupsResponse(Message):
     KEY = 15
-    VERSIONS = range(6)
-    FLEXIBLE = range(5, 6)
+    VERSIONS = range(7)
+    FLEXIBLE = range(5, 7)
     throttle_time_ms: int = wire("int32", 0, since=1)
     groups: Sequence[DescribedGroup] = wire([DescribedGroup], ())

@@ -15,10 +15,10 @@ class DescribableLogDirTopic:
 @dataclass(slots=True)
 class DescribeLogDirsRequest(Message):
     KEY = 35
-    VERSIONS = range(1, 5)
+    VERSIONS = range(5)
     FLEXIBLE = range(2, 5)
     topics: Sequence[DescribableLogDirTopic] | None = wire(
-        [DescribableLogDirTopic], (), null_since=1
+        [DescribableLogDirTopic], (), null_since=0
     )
 
 
@@ -48,7 +48,7 @@ class DescribeLogDirsResult:
 @dataclass(slots=True)
 class DescribeLogDirsResponse(Message):
     KEY = 35
-    VERSIONS = range(1, 5)
+    VERSIONS = range(5)
     FLEXIBLE = range(2, 5)
     throttle_time_ms: int = wire("int32", 0)
     error_code: int = wire("int16", 0, since=3)

@@ -33,13 +33,13 @@ class ForgottenTopic:
 @dataclass(slots=True)
 class FetchRequest(Message):
     KEY = 1
-    VERSIONS = range(4, 18)
-    FLEXIBLE = range(12, 18)
+    VERSIONS = range(19)
+    FLEXIBLE = range(12, 19)
     replica_id: int = wire("int32", -1, before=15)
     max_wait_ms: int = wire("int32", 0)
     min_bytes: int = wire("int32", 0)
-    max_bytes: int = wire("int32", 0x7FFFFFFF)
-    isolation_level: int = wire("int8", 0)
+    max_bytes: int = wire("int32", 0x7FFFFFFF, since=3)
+    isolation_level: int = wire("int8", 0, since=4)
     session_id: int = wire("int32", 0, since=7)
     session_epoch: int = wire("int32", -1, since=7)
     topics: Sequence[FetchTopic] = wire([FetchTopic], ())
@@ -58,13 +58,13 @@ class PartitionData:
     partition_index: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
     high_watermark: int = wire("int64", 0)
-    last_stable_offset: int = wire("int64", -1)
+    last_stable_offset: int = wire("int64", -1, since=4)
     log_start_offset: int = wire("int64", -1, since=5)
     aborted_transactions: Sequence[AbortedTransaction] | None = wire(
-        [AbortedTransaction], (), null_since=4
+        [AbortedTransaction], (), since=4, null_since=4
     )
     preferred_read_replica: int = wire("int32", -1, since=11)
-    records: bytes | None = wire("bytes", None, null_since=4)
+    records: bytes | None = wire("bytes", None, null_since=0)
 
 
 @dataclass(slots=True)
@@ -77,9 +77,9 @@ class FetchableTopicResponse:
 @dataclass(slots=True)
 class FetchResponse(Message):
     KEY = 1
-    VERSIONS = range(4, 18)
-    FLEXIBLE = range(12, 18)
-    throttle_time_ms: int = wire("int32", 0)
+    VERSIONS = range(19)
+    FLEXIBLE = range(12, 19)
+    throttle_time_ms: int = wire("int32", 0, since=1)
     error_code: int = wire("int16", 0, since=7)
     session_id: int = wire("int32", 0, since=7)
     responses: Sequence[FetchableTopicResponse] = wire([FetchableTopicResponse], ())

@@ -9,8 +9,8 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class FindCoordinatorRequest(Message):
     KEY = 10
-    VERSIONS = range(5)
-    FLEXIBLE = range(3, 5)
+    VERSIONS = range(7)
+    FLEXIBLE = range(3, 7)
     key: str = wire("string", "", before=4)
     key_type: int = wire("int8", 0, since=1)
     coordinator_keys: Sequence[str] = wire(["string"], (), since=4)
@@ -29,8 +29,8 @@ class Coordinator:
 @dataclass(slots=True)
 class FindCoordinatorResponse(Message):
     KEY = 10
-    VERSIONS = range(5)
-    FLEXIBLE = range(3, 5)
+    VERSIONS = range(7)
+    FLEXIBLE = range(3, 7)
     throttle_time_ms: int = wire("int32", 0, since=1)
     error_code: int = wire("int16", 0, before=4)
     error_message: str | None = wire("string", None, since=1, before=4, null_since=1)

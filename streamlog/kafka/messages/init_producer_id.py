@@ -8,8 +8,8 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class InitProducerIdRequest(Message):
     KEY = 22
-    VERSIONS = range(5)
-    FLEXIBLE = range(2, 5)
+    VERSIONS = range(6)
+    FLEXIBLE = range(2, 6)
     transactional_id: str | None = wire("string", None, null_since=0)
     transaction_timeout_ms: int = wire("int32", 0)
     producer_id: int = wire("int64", -1, since=3)
@@ -19,8 +19,8 @@ class InitProducerIdRequest(Message):
 @dataclass(slots=True)
 class InitProducerIdResponse(Message):
     KEY = 22
-    VERSIONS = range(5)
-    FLEXIBLE = range(2, 5)
+    VERSIONS = range(6)
+    FLEXIBLE = range(2, 6)
     throttle_time_ms: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
     producer_id: int = wire("int64", -1)

@@ -11,6 +11,7 @@ class ListOffsetsPartition:
     partition_index: int = wire("int32", 0)
     current_leader_epoch: int = wire("int32", -1, since=4)
     timestamp: int = wire("int64", 0)
+    max_num_offsets: int = wire("int32", 1, before=1, kw_only=True)
 
 
 @dataclass(slots=True)
@@ -22,19 +23,21 @@ class ListOffsetsTopic:
 @dataclass(slots=True)
 class ListOffsetsRequest(Message):
     KEY = 2
-    VERSIONS = range(1, 8)
-    FLEXIBLE = range(6, 8)
+    VERSIONS = range(11)
+    FLEXIBLE = range(6, 11)
     replica_id: int = wire("int32", 0)
     isolation_level: int = wire("int8", 0, since=2)
     topics: Sequence[ListOffsetsTopic] = wire([ListOffsetsTopic], ())
+    timeout_ms: int = wire("int32", 0, since=10)
 
 
 @dataclass(slots=True)
 class ListOffsetsPartitionResponse:
     partition_index: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
-    timestamp: int = wire("int64", -1)
-    offset: int = wire("int64", -1)
+    old_style_offsets: Sequence[int] = wire(["int64"], (), before=1, kw_only=True)
+    timestamp: int = wire("int64", -1, since=1)
+    offset: int = wire("int64", -1, since=1)
     leader_epoch: int = wire("int32", -1, since=4)
 
 
@@ -47,7 +50,7 @@ class ListOffsetsTopicResponse:
 @dataclass(slots=True)
 class ListOffsetsResponse(Message):
     KEY = 2
-    VERSIONS = range(1, 8)
-    FLEXIBLE = range(6, 8)
+    VERSIONS = range(11)
+    FLEXIBLE = range(6, 11)
     throttle_time_ms: int = wire("int32", 0, since=2)
     topics: Sequence[ListOffsetsTopicResponse] = wire([ListOffsetsTopicResponse], ())

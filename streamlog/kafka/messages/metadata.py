@@ -15,8 +15,8 @@ class MetadataRequestTopic:
 @dataclass(slots=True)
 class MetadataRequest(Message):
     KEY = 3
-    VERSIONS = range(13)
-    FLEXIBLE = range(9, 13)
+    VERSIONS = range(14)
+    FLEXIBLE = range(9, 14)
     topics: Sequence[MetadataRequestTopic] | None = wire([MetadataRequestTopic], (), null_since=1)
     allow_auto_topic_creation: bool = wire("bool", True, since=4)
     include_cluster_authorized_operations: bool = wire("bool", False, since=8, before=11)
@@ -55,11 +55,12 @@ class MetadataResponseTopic:
 @dataclass(slots=True)
 class MetadataResponse(Message):
     KEY = 3
-    VERSIONS = range(13)
-    FLEXIBLE = range(9, 13)
+    VERSIONS = range(14)
+    FLEXIBLE = range(9, 14)
     throttle_time_ms: int = wire("int32", 0, since=3)
     brokers: Sequence[MetadataResponseBroker] = wire([MetadataResponseBroker], ())
     cluster_id: str | None = wire("string", None, since=2, null_since=2)
     controller_id: int = wire("int32", -1, since=1)
     topics: Sequence[MetadataResponseTopic] = wire([MetadataResponseTopic], ())
     cluster_authorized_operations: int = wire("int32", -2147483648, since=8, before=11)
+    error_code: int = wire("int16", 0, since=13)

@@ -10,8 +10,9 @@ from streamlog.kafka.codec import Message, wire
 class OffsetCommitRequestPartition:
     partition_index: int = wire("int32", 0)
     committed_offset: int = wire("int64", 0)
+    commit_timestamp: int = wire("int64", -1, since=1, before=2, kw_only=True)
     committed_leader_epoch: int = wire("int32", -1, since=6)
-    committed_metadata: str | None = wire("string", None, null_since=2)
+    committed_metadata: str | None = wire("string", None, null_since=0)
 
 
 @dataclass(slots=True)
@@ -23,13 +24,13 @@ class OffsetCommitRequestTopic:
 @dataclass(slots=True)
 class OffsetCommitRequest(Message):
     KEY = 8
-    VERSIONS = range(2, 10)
+    VERSIONS = range(10)
     FLEXIBLE = range(8, 10)
     group_id: str = wire("string", "")
-    generation_id_or_member_epoch: int = wire("int32", -1)
-    member_id: str = wire("string", "")
+    generation_id_or_member_epoch: int = wire("int32", -1, since=1)
+    member_id: str = wire("string", "", since=1)
     group_instance_id: str | None = wire("string", None, since=7, null_since=7)
-    retention_time_ms: int = wire("int64", -1, before=5)
+    retention_time_ms: int = wire("int64", -1, since=2, before=5)
     topics: Sequence[OffsetCommitRequestTopic] = wire([OffsetCommitRequestTopic], ())
 
 
@@ -48,7 +49,7 @@ class OffsetCommitResponseTopic:
 @dataclass(slots=True)
 class OffsetCommitResponse(Message):
     KEY = 8
-    VERSIONS = range(2, 10)
+    VERSIONS = range(10)
     FLEXIBLE = range(8, 10)
     throttle_time_ms: int = wire("int32", 0, since=3)
     topics: Sequence[OffsetCommitResponseTopic] = wire([OffsetCommitResponseTopic], ())

@@ -31,7 +31,7 @@ class OffsetFetchRequestGroup:
 @dataclass(slots=True)
 class OffsetFetchRequest(Message):
     KEY = 9
-    VERSIONS = range(1, 10)
+    VERSIONS = range(10)
     FLEXIBLE = range(6, 10)
     group_id: str = wire("string", "", before=8)
     topics: Sequence[OffsetFetchRequestTopic] | None = wire(
@@ -46,7 +46,7 @@ class OffsetFetchResponsePartition:
     partition_index: int = wire("int32", 0)
     committed_offset: int = wire("int64", 0)
     committed_leader_epoch: int = wire("int32", -1, since=5)
-    metadata: str | None = wire("string", None, null_since=1)
+    metadata: str | None = wire("string", None, null_since=0)
     error_code: int = wire("int16", 0)
 
 
@@ -81,7 +81,7 @@ class OffsetFetchResponseGroup:
 @dataclass(slots=True)
 class OffsetFetchResponse(Message):
     KEY = 9
-    VERSIONS = range(1, 10)
+    VERSIONS = range(10)
     FLEXIBLE = range(6, 10)
     throttle_time_ms: int = wire("int32", 0, since=3)
     topics: Sequence[OffsetFetchResponseTopic] = wire([OffsetFetchResponseTopic], (), before=8)

@@ -9,21 +9,22 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class PartitionProduceData:
     index: int = wire("int32", 0)
-    records: bytes | None = wire("bytes", None, null_since=3)
+    records: bytes | None = wire("bytes", None, null_since=0)
 
 
 @dataclass(slots=True)
 class TopicProduceData:
-    name: str = wire("string", "")
+    name: str = wire("string", "", before=13)
+    topic_id: bytes = wire("uuid", bytes(16), since=13, kw_only=True)
     partition_data: Sequence[PartitionProduceData] = wire([PartitionProduceData], ())
 
 
 @dataclass(slots=True)
 class ProduceRequest(Message):
     KEY = 0
-    VERSIONS = range(3, 10)
-    FLEXIBLE = range(9, 10)
-    transactional_id: str | None = wire("string", None, null_since=3)
+    VERSIONS = range(14)
+    FLEXIBLE = range(9, 14)
+    transactional_id: str | None = wire("string", None, since=3, null_since=3)
     acks: int = wire("int16", 0)
     timeout_ms: int = wire("int32", 0)
     topic_data: Sequence[TopicProduceData] = wire([TopicProduceData], ())
@@ -40,7 +41,7 @@ class PartitionProduceResponse:
     index: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
     base_offset: int = wire("int64", 0)
-    log_append_time_ms: int = wire("int64", -1)
+    log_append_time_ms: int = wire("int64", -1, since=2)
     log_start_offset: int = wire("int64", -1, since=5)
     record_errors: Sequence[BatchIndexAndErrorMessage] = wire(
         [BatchIndexAndErrorMessage], (), since=8
@@ -50,14 +51,15 @@ class PartitionProduceResponse:
 
 @dataclass(slots=True)
 class TopicProduceResponse:
-    name: str = wire("string", "")
+    name: str = wire("string", "", before=13)
+    topic_id: bytes = wire("uuid", bytes(16), since=13, kw_only=True)
     partition_responses: Sequence[PartitionProduceResponse] = wire([PartitionProduceResponse], ())
 
 
 @dataclass(slots=True)
 class ProduceResponse(Message):
     KEY = 0
-    VERSIONS = range(3, 10)
-    FLEXIBLE = range(9, 10)
+    VERSIONS = range(14)
+    FLEXIBLE = range(9, 14)
     responses: Sequence[TopicProduceResponse] = wire([TopicProduceResponse], ())
-    throttle_time_ms: int = wire("int32", 0)
+    throttle_time_ms: int = wire("int32", 0, since=1)

@@ -9,13 +9,13 @@ from streamlog.kafka.codec import Message, wire
 @dataclass(slots=True)
 class SaslHandshakeRequest(Message):
     KEY = 17
-    VERSIONS = range(1, 2)
+    VERSIONS = range(2)
     mechanism: str = wire("string", "")
 
 
 @dataclass(slots=True)
 class SaslHandshakeResponse(Message):
     KEY = 17
-    VERSIONS = range(1, 2)
+    VERSIONS = range(2)
     error_code: int = wire("int16", 0)
     mechanisms: Sequence[str] = wire(["string"], ())

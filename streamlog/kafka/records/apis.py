@@ -12,14 +12,14 @@ from streamlog.kafka.messages.produce import ProduceRequest
 from streamlog.kafka.records.fetch import fetch
 from streamlog.kafka.records.offsets import list_offsets
 from streamlog.kafka.records.produce import Producers, init_producer_id
+from streamlog.kafka.records.versions import fetch_any_version, produce_any_version
 
 
 def apis(parts: Parts) -> list[AnyApi]:
     """Of one node."""
     return [
-        # librdkafka uses gzip, snappy and lz4 only where it is shown version 0.
-        Api(ProduceRequest, Producers(parts).produce, shown_from=0),
-        Api(FetchRequest, partial(fetch, parts)),
+        Api(ProduceRequest, partial(produce_any_version, parts, Producers(parts).produce)),
+        Api(FetchRequest, partial(fetch_any_version, parts, partial(fetch, parts))),
         Api(ListOffsetsRequest, partial(list_offsets, parts)),
         Api(InitProducerIdRequest, init_producer_id),
     ]

@@ -6,7 +6,8 @@ docs/formats.md has the bytes. Invariant: what `validated` lets pass, readers of
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+import zlib
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -42,7 +43,7 @@ ON_LOOP_PACKED_BYTES_MAX: Final = 8 * 1024
 ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
 """Inflating so little costs less than handing it to a thread."""
 
-_CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
+CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
 """By Kafka's numbers."""
 _LOG_APPEND_TIME: Final = 1 << 3
 _MAGIC: Final = 2
@@ -70,7 +71,7 @@ def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
     """What stands before the payload of a frame in Kafka's format when it is fetched."""
     producer = (header.producer_id, header.producer_epoch, header.base_sequence)
     checked = _CHECKED.pack(
-        _CODECS.index(header.codec) | (_LOG_APPEND_TIME if header.append_time else 0),
+        CODECS.index(header.codec) | (_LOG_APPEND_TIME if header.append_time else 0),
         header.last_offset_delta,
         header.first_timestamp_ms,
         header.max_timestamp_ms,
@@ -80,11 +81,40 @@ def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
     return _header(header.base_offset, checked, payload)
 
 
-def plain_batch(base_offset: int, times_ms: Sequence[int], records: bytes) -> bytes:
-    """Of uncompressed records with these timestamps, whose deltas count from the first."""
-    count = len(times_ms)
-    checked = _CHECKED.pack(0, count - 1, times_ms[0], max(times_ms), -1, -1, -1, count)
+def plain_batch(
+    base_offset: int, times_ms: Sequence[int], records: bytes, *, gzip: bool = False
+) -> bytes:
+    """Return a batch of uncompressed records with these timestamps, whose deltas count from the first.
+    With `gzip`, the records are compressed here."""
+    count, attributes = len(times_ms), CODECS.index(CODEC_GZIP if gzip else CODEC_NONE)
+    if gzip:
+        records = zlib.compress(records, wbits=16 + zlib.MAX_WBITS)
+    checked = _CHECKED.pack(attributes, count - 1, times_ms[0], max(times_ms), -1, -1, -1, count)
     return _header(base_offset, checked, records) + records
+
+
+class FetchedBatch(NamedTuple):
+    """What is needed to read the records of a batch that this node made for an answer."""
+
+    base_offset: int
+    codec: int
+    first_timestamp_ms: int
+    append_time_ms: int | None
+    payload: bytes
+
+
+def fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
+    """Split the records of a Fetch answer. Nothing is checked."""
+    at = 0
+    while at < len(batches):
+        base_offset, length, *_ = _UNCHECKED.unpack_from(batches, at)
+        fields = _Checked._make(_CHECKED.unpack_from(batches, at + _UNCHECKED.size))
+        start, at = at + HEADER_BYTES, at + _UNCOUNTED_BYTES + length
+        appended_ms = fields.max_timestamp_ms if fields.attributes & _LOG_APPEND_TIME else None
+        codec = CODECS[fields.attributes & ~_LOG_APPEND_TIME]
+        yield FetchedBatch(
+            base_offset, codec, fields.first_timestamp_ms, appended_ms, batches[start:at]
+        )
 
 
 def _header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
@@ -110,7 +140,7 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
             Reason.CORRUPT_BATCH, f"the batch's CRC is {crc:#010x}, its bytes give {found:#010x}"
         )
     fields = _Checked._make(_CHECKED.unpack(checked))
-    if fields.attributes >= len(_CODECS):
+    if fields.attributes >= len(CODECS):
         allowed = "0 to 4, a compression: no append time, transactional or control batches"
         raise invalid("attributes", fields.attributes, allowed)
     if not 1 <= (count := fields.record_count) <= KAFKA_RECORDS_PER_BATCH_MAX:
@@ -120,7 +150,7 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
     draft = BatchDraft(
         topic_id=topic_id,
         partition=partition,
-        format_and_flags=KAFKA_FORMAT_VERSION | _CODECS[fields.attributes] << CODEC_SHIFT,
+        format_and_flags=KAFKA_FORMAT_VERSION | CODECS[fields.attributes] << CODEC_SHIFT,
         last_offset_delta=count - 1,
         record_count=count,
         first_timestamp_ms=fields.first_timestamp_ms,

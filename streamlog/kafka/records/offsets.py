@@ -22,6 +22,8 @@ from streamlog.model.errors import Reason, StreamlogError
 LATEST: Final = -1
 EARLIEST: Final = -2
 MAX_TIMESTAMP: Final = -3
+EARLIEST_LOCAL: Final = -4
+LATEST_TIERED: Final = -5
 NONE: Final = -1
 """As an offset and as a timestamp."""
 
@@ -35,6 +37,10 @@ async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> Li
         try:
             partition = find_leader(parts, request.call, name, wanted.partition_index)
             found.offset, found.timestamp = await _look_up(partition, wanted.timestamp)
+            if request.version == 0 and wanted.max_num_offsets > 0:
+                # This version has only a list, from which clients take the first offset.
+                is_found = found.offset != NONE
+                found.old_style_offsets = [found.offset if is_found else partition.data_end]
         except (StreamlogError, ReplicationError, TimeoutError) as error:
             found.error_code = code_for_reader(parts, "Kafka/ListOffsets", error)
         return found
@@ -51,16 +57,18 @@ async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> Li
 
 
 async def _look_up(partition: Partition, timestamp_ms: int) -> tuple[int, int]:
-    if timestamp_ms == EARLIEST:
+    if timestamp_ms in (EARLIEST, EARLIEST_LOCAL):
         return await partition.data_start(), NONE
     if timestamp_ms == LATEST:
         await partition.last_offset()
         return partition.data_end, NONE
     if timestamp_ms == MAX_TIMESTAMP:
         return await partition.newest_record() or (NONE, NONE)
+    if timestamp_ms == LATEST_TIERED:
+        return NONE, NONE
     if timestamp_ms < 0:
         raise StreamlogError(
-            Reason.UNSUPPORTED_VERSION, f"timestamp is {timestamp_ms}, it must be -3 or more"
+            Reason.UNSUPPORTED_VERSION, f"timestamp is {timestamp_ms}, it must be -5 or more"
         )
     offset, found_ms = await partition.offset_for_timestamp(timestamp_ms)
     return (NONE, NONE) if found_ms is None else (offset, found_ms)

@@ -135,7 +135,7 @@ def test_bad_frames_close_only_their_connection(make, caplog):
     for words, frame in {
         "malformed Produce": b"",
         "key 999": (999).to_bytes(2),
-        "version 2; 3 to 9": request_frame(produce(), 2, 0, b""),
+        "version 14; 0 to 13": request_frame(produce(), 14, 0, b""),
         "message.bytes": request_frame(produce(size=128 << 10), 9, 0, b""),
         "at most 65536": request_frame(SaslAuthenticateRequest(bytes(64 << 10)), 2, 0, b""),
     }.items():

@@ -130,17 +130,17 @@ def test_the_id_of_a_deleted_topic_does_not_read_its_successor(world):
         assert fetched(answer).error_code == ErrorCode.UNKNOWN_TOPIC_ID
 
 
-def test_every_version_carries_records_and_they_are_counted(world):
-    sent = {}
-    for version in ProduceRequest.VERSIONS:
+def test_every_version_with_batches_carries_records_and_they_are_counted(world):
+    sent, produces, fetches = {}, ProduceRequest.VERSIONS[3:13], FetchRequest.VERSIONS[4:]
+    for version in produces:
         answer = produced(world.client.ask(producing(batch(KINDS)), version))
         sent |= dict(enumerate(KINDS, answer.base_offset))
-    for version in FetchRequest.VERSIONS:
+    for version in fetches:
         answer = world.client.ask(fetching(0, uuid=world.uuid), version)
         assert read_batches(fetched(answer).records) == sent
     counted = world.parts(1).broker._fetch.counters.topic(world.topic_id)
-    assert counted.produced_records == len(sent) == 4 * len(ProduceRequest.VERSIONS)
-    assert counted.fetched_records == len(sent) * len(FetchRequest.VERSIONS)
+    assert counted.produced_records == len(sent) == 4 * len(produces)
+    assert counted.fetched_records == len(sent) * len(fetches)
 
 
 def test_refusals(world):
@@ -161,7 +161,7 @@ def test_refusals(world):
         ("FETCH_SESSION_ID_NOT_FOUND", world.client.ask(fetching(0, session_epoch=1))),
     ):
         assert ErrorCode(answer.error_code).name == code
-    assert world.look_up(-4) == ErrorCode.UNSUPPORTED_VERSION
+    assert world.look_up(-6) == ErrorCode.UNSUPPORTED_VERSION
     assert "not supported" in world.produce(batch(), transactional_id="x").error_message
     assert world.client.ask(InitProducerIdRequest("x")).error_code
     assert world.client.ask(InitProducerIdRequest("")).error_code == ErrorCode.INVALID_REQUEST

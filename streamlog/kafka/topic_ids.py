@@ -1,8 +1,4 @@
-"""Topic ids in Kafka's form: eight bytes of the cluster's id, then the topic's. Nothing is stored.
-
-The first bits are 01: no id is one that Kafka reserves, or begins with "-" in base64, which its tools
-would take for an option.
-"""
+"""Finds topics by their ids in Kafka's form, which `streamlog.model.kafka_ids` defines."""
 
 from __future__ import annotations
 
@@ -10,13 +6,14 @@ from typing import Final
 
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
+from streamlog.model.kafka_ids import topic_uuid
 
 NO_UUID: Final = bytes(16)
 
 
 def uuid_of(view: ClusterView, topic_id: int) -> bytes:
     """Also of a topic that was deleted."""
-    return (2**62 + view.cluster_id % 2**62).to_bytes(8) + topic_id.to_bytes(8)
+    return topic_uuid(view.cluster_id, topic_id)
 
 
 def topic_id_of(view: ClusterView, uuid: bytes) -> int | None:

@@ -73,8 +73,8 @@ def test_topics_and_their_settings(kafka):
 
 
 def test_nodes_and_replicas(kafka, tmp_path):
-    kafka("cluster cluster-id", "Cluster ID: [0-9a-f]{32}")
-    kafka("broker-api-versions", r"\(id: 3 ", r"Metadata\(3\): 0 to 12")
+    kafka("cluster cluster-id", r"Cluster ID: [\w-]{22}$")
+    kafka("broker-api-versions", r"\(id: 3 ", r"Metadata\(3\): 0 to 13")
     kafka("configs --broker 2 --describe --all", "node.id=2", "num.partitions=1")
     kafka("topics --create --topic tools-b --replica-assignment 1:2", "Created")
     move = (

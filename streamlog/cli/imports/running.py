@@ -21,6 +21,7 @@ from streamlog.cli.progress import TOLD_EVERY_S, Progress
 from streamlog.cli.remote import PATIENCE_MS, admin_of, policy
 from streamlog.cli.target import Target
 from streamlog.client import Client
+from streamlog.model.kafka_ids import cluster_id_text
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import DAY_MS, TOPIC_SETTINGS, TopicConfig
 
@@ -73,7 +74,7 @@ async def run_import(
     patient = replace(policy(), total_timeout_ms=OUTAGE_MS, unknown_topic_wait_ms=PATIENCE_MS)
     with closing(Source(addresses, security)) as source:
         await source.connect()
-        if source.cluster_id == cluster_id:
+        if source.cluster_id in (cluster_id, cluster_id_text(int(cluster_id, 16))):
             raise CommandFailed(
                 f"--from {addresses} is the cluster that is imported into; name another one there"
                 " or with --bootstrap",

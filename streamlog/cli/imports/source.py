@@ -18,6 +18,7 @@ from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.imports.properties import OPTION
 from streamlog.cli.names import nearest
 from streamlog.client import TopicPartition
+from streamlog.model.kafka_ids import native_cluster_id
 
 kafka_admin: Any = admin  # its annotations lack half of its public names
 
@@ -119,7 +120,10 @@ class Source:
         """As it is now."""
         asked = kafka.TopicCollection([name])
         (told,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, asked)
-        return SourceTopic(f"{self.cluster_id}/{told.topic_id}", len(told.partitions))
+        # Older streamlog nodes showed their id in hexadecimal, and checkpoints hold that form.
+        uuid = told.topic_id.get_most_significant_bits().to_bytes(8, signed=True)
+        cluster_id = native_cluster_id(self.cluster_id or "", uuid) or self.cluster_id
+        return SourceTopic(f"{cluster_id}/{told.topic_id}", len(told.partitions))
 
     async def check_names(self, names: Collection[str]) -> None:
         """That these topics are there."""

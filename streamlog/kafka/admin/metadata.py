@@ -40,6 +40,7 @@ from streamlog.kafka.topic_ids import NO_UUID, topic_of, uuid_of
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.kafka_ids import cluster_id_text
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.address import host_of, port_of
 from streamlog.v1 import admin_service_pb2 as pb
@@ -77,7 +78,7 @@ async def describe_cluster(
         )
     live = parts.group_host.live_nodes()
     answer = DescribeClusterResponse(
-        cluster_id=format(view.cluster_id, "032x"),
+        cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.now.node_id,
         brokers=[
             DescribeClusterBroker(*each, is_fenced=each[0] not in live)
@@ -100,7 +101,7 @@ async def metadata(
     view, call, describer = parts.cluster.view, request.call, Describer(parts, request)
     answer = MetadataResponse(
         brokers=[MetadataResponseBroker(*each) for each in describer.brokers],
-        cluster_id=format(view.cluster_id, "032x"),
+        cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.now.node_id,
         topics=[await describer.topic(each) if isinstance(each, Topic) else each for each in found],
     )

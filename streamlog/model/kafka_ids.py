@@ -1,0 +1,29 @@
+"""The ids of a cluster and of its topics in the form of Kafka's `Uuid`. Nothing is stored."""
+
+from __future__ import annotations
+
+import re
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+
+
+def cluster_id_text(cluster_id: int) -> str:
+    """Return the id's 16 bytes in URL-safe base64. Native clients see them in hexadecimal."""
+    return urlsafe_b64encode(cluster_id.to_bytes(16)).decode().rstrip("=")
+
+
+def topic_uuid(cluster_id: int, topic_id: int) -> bytes:
+    """Return eight bytes of the cluster's id, followed by the topic's id.
+
+    The first bits are 01, so that no id is one that Kafka reserves, or begins with "-" in base64,
+    which Kafka's tools would take for an option.
+    """
+    return (2**62 + cluster_id % 2**62).to_bytes(8) + topic_id.to_bytes(8)
+
+
+def native_cluster_id(text: str, uuid: bytes) -> str | None:
+    """Return a Kafka cluster's id in hexadecimal, if the id of one of its topics shows that it is a
+    streamlog cluster."""
+    if not re.fullmatch(r"[A-Za-z0-9_-]{22}", text):
+        return None
+    found = urlsafe_b64decode(text + "==")
+    return found.hex() if uuid[:8] == topic_uuid(int.from_bytes(found), 0)[:8] else None

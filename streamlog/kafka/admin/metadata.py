@@ -8,11 +8,13 @@ import logging
 from contextlib import suppress
 from typing import Any, Final
 
+from replication.ports import Permit
 from replication.types import NodeId
 from streamlog.access.audit import address_of
 from streamlog.broker.leaders import known_leader
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.state import Partition, Topic
+from streamlog.cluster.view import ClusterView
 from streamlog.kafka.admin.leaders import (
     ELECTION_WAIT_MS,
     ENTRIES_AT_ONCE,
@@ -91,6 +93,16 @@ async def describe_cluster(
     return answer
 
 
+def listed_topics(view: ClusterView, permit: Permit) -> list[Topic]:
+    """Return the answer to a request for all topics.
+
+    Internal topics are left out: they cannot be fetched here, and a consumer's pattern would match them.
+    """
+    return [
+        each for each in view.topics() if not is_internal(each.name) and permit.allows(each.name)
+    ]
+
+
 async def metadata(
     parts: Parts, log_limit: LogLimit, request: Request[MetadataRequest]
 ) -> MetadataResponse:
@@ -125,7 +137,7 @@ class _Lookup:
         """Return each topic, or the answer that says why it cannot be described."""
         body, permit = self._request.body, self._request.call.permit
         if body.topics is None or not (body.topics or self._request.version):
-            return [each for each in self._view.topics() if permit.allows(each.name)]
+            return list(listed_topics(self._view, permit))
         wanted = (t.name or "" if t.topic_id == NO_UUID else t.topic_id for t in body.topics)
         found = []
         for count, each in enumerate(dict.fromkeys(wanted), start=1):

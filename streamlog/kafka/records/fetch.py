@@ -34,7 +34,7 @@ from streamlog.kafka.messages.fetch import (
     PartitionData,
 )
 from streamlog.kafka.records.batches import HEADER_BYTES, kafka_header
-from streamlog.kafka.records.leaders import code_for_reader, find_topic
+from streamlog.kafka.records.leaders import code_for_reader, find_readable_topic
 from streamlog.kafka.topic_ids import topic_of
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
 from streamlog.model.errors import Reason, StreamlogError
@@ -142,7 +142,7 @@ class _Poll:
 
     def _topic_id(self, cursor: _Cursor) -> int:
         cursor.name = self._name_of(cursor.topic)
-        return find_topic(self._parts, self._call, cursor.name).topic_id
+        return find_readable_topic(self._parts, self._call, cursor.name).topic_id
 
     async def _follow(self) -> None:
         """Find the partitions that are followed here, and wait for their leaders' watermarks."""

@@ -11,6 +11,7 @@ from streamlog.cluster.metadata.state import Topic
 from streamlog.kafka.api import Parts
 from streamlog.kafka.errors import ErrorCode, code_of
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import is_internal
 
 _TOLD_TO_READERS: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -23,6 +24,19 @@ def find_topic(parts: Parts, call: Call, name: str) -> Topic:
     call.permit.require(name)
     if (topic := parts.cluster.view.topic(name)) is None:
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
+    return topic
+
+
+def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
+    """Raises as `find_topic`, and PERMISSION_DENIED for an internal topic.
+
+    Lag monitors decode `__consumer_offsets` in Kafka's format, and would misread ours. A refused
+    authorization is the one error of Fetch that every client reports instead of retrying.
+    """
+    topic = find_topic(parts, call, name)
+    if is_internal(name):
+        why = f"the internal topic {name} is not in Kafka's format: read it with a native client"
+        raise StreamlogError(Reason.PERMISSION_DENIED, why, {"resource_type": "TOPIC"})
     return topic
 
 

@@ -61,7 +61,8 @@ def test_topics_and_their_settings(kafka):
     kafka("topics --alter --topic tools-a --partitions 3")
     kafka(
         "topics --describe --topic tools-a",
-        r"TopicId: \S{22}\tPartitionCount: 3\tReplicationFactor: 3\tConfigs: retention.ms=-1$",
+        r"TopicId: \S{22}\tPartitionCount: 3\tReplicationFactor: 3\tConfigs: .*retention.ms=-1",
+        "min.insync.replicas=2",
         r"Partition: 2\tLeader: \d\tReplicas: \d,\d,\d\tIsr: \d,\d,\d",
     )
     change = "--add-config max.message.bytes=5000 --delete-config retention.ms"

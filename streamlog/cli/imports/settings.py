@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.kafka_topic import KEYS, from_kafka
+from streamlog.model.settings.kafka_topic import KEYS, from_kafka, is_ignored
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, YEAR_MS, TopicConfig
 
 _KEEP_ALL: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
@@ -57,6 +57,8 @@ def carried(
                 final |= from_kafka({name: text}, replication_factor)
             except StreamlogError:
                 refused.append(f"{name}={text}")
+            else:
+                refused += [f"{name}={text}"] if is_ignored(name, text) else []
     notes = [f"not carried: {' '.join(refused)}"] if refused else []
     policy = values.get("cleanup.policy", "delete")
     endless = []

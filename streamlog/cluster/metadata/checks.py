@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.kafka_topic import check_declaration, is_declaration
 from streamlog.model.settings.setting import readable, unknown_key
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 
@@ -76,7 +77,7 @@ def changed_overrides(
     Raises INVALID_CONFIG.
     """
     for key in unset:
-        if key not in TOPIC_SETTINGS:
+        if key not in TOPIC_SETTINGS and not is_declaration(key):
             raise unknown_key(key, TOPIC_SETTINGS, "a topic")
         if key in set_:
             raise StreamlogError(
@@ -84,7 +85,10 @@ def changed_overrides(
                 f"{key} is both set to {readable(TOPIC_SETTINGS, key, set_[key])} and unset",
                 {"key": key, "value": set_[key]},
             )
-    TopicConfig.from_overrides(set_)  # Only what is new must be known and in range.
+    # Only what is new must be known and in range.
+    TopicConfig.from_overrides({key: set_[key] for key in set_ if not is_declaration(key)})
+    for key in filter(is_declaration, sorted(set_)):
+        check_declaration(key, set_[key])
     merged = {key: value for key, value in before if key not in unset}
     merged.update(set_)
     config = TopicConfig.from_stored(merged)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from streamlog.cluster.metadata.checks import check_topic_name
@@ -13,7 +13,18 @@ from streamlog.kafka.messages import describe_configs as describe
 from streamlog.kafka.messages import incremental_alter_configs as incremental
 from streamlog.kafka.messages.describe_configs import DescribeConfigsResourceResult as Config
 from streamlog.kafka.records.leaders import find_topic
-from streamlog.model.settings.kafka_topic import KEYS, from_kafka, key_of, to_kafka
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.kafka_topic import (
+    DECLARED,
+    KEYS,
+    NAMES,
+    declarations,
+    declared_values,
+    from_kafka,
+    is_declaration,
+    keys_of,
+    to_kafka,
+)
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_of, refusal
 from streamlog.model.settings.topic import TopicConfig
@@ -23,9 +34,15 @@ TOPIC, BROKER = 2, 4
 SET, DELETE, APPEND, SUBTRACT = range(4)
 _OF_TOPIC, _OF_BROKER, _DEFAULT = 1, 4, 5
 """Sources of a value."""
-_BOOLEAN, _STRING, _LONG, _LIST = 1, 2, 5, 7
+_LONG: Final = 5
+_TYPES: Final = {
+    1: (".enable", ".disable", "preallocate"),  # Boolean.
+    2: (".type", ".rack", ".version"),  # String.
+    6: (".ratio",),  # Double.
+    7: (".policy", ".throttled.replicas"),  # List.
+}
+"""Kafka's types of values, by how the names of their settings end."""
 _POLICY: Final = "cleanup.policy"
-"""The only list."""
 _NODE_KEYS: Final = {
     "auto.create.topics.enable": "auto.create.topics",
     "broker.id": "node.id",
@@ -47,13 +64,23 @@ _TOPIC_DEFAULTS: Final = {
 }
 
 
-def topic_configs(config: TopicConfig, replication_factor: int) -> list[Config]:
-    """By Kafka's names."""
-    overrides = config.overrides()
+def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list[Config]:
+    """Describe a topic with these overrides by Kafka's names, with the values that were declared."""
+    config = TopicConfig.from_stored(overrides)
+    declared = declared_values(overrides.items(), config, replication_factor)
+    native = config.overrides()
     return [
-        _config(name, value, _OF_TOPIC if KEYS.get(name) in overrides else _DEFAULT)
-        for name, value in to_kafka(config, replication_factor).items()
+        _config(
+            name, value, _OF_TOPIC if name in declared or KEYS.get(name) in native else _DEFAULT
+        )
+        for name, value in sorted((to_kafka(config, replication_factor) | declared).items())
     ]
+
+
+def is_from_older_node(error: StreamlogError) -> bool:
+    """Return whether the metadata leader has refused a declared value because its release cannot
+    remember any. The change is then repeated without them, so that a rolling upgrade fails nothing."""
+    return error.reason is Reason.INVALID_CONFIG and is_declaration(error.metadata.get("key", ""))
 
 
 def _node_configs(config: NodeConfig) -> list[Config]:
@@ -69,12 +96,7 @@ def _node_configs(config: NodeConfig) -> list[Config]:
 
 
 def _config(name: str, value: str, source: int, *, read_only: bool = False) -> Config:
-    if name.endswith(_POLICY):
-        kind = _LIST
-    elif name.endswith(".enable"):
-        kind = _BOOLEAN
-    else:
-        kind = _STRING if name.endswith((".type", ".rack")) else _LONG
+    kind = next((kind for kind, ends in _TYPES.items() if name.endswith(ends)), _LONG)
     return Config(name, value, read_only, source, config_type=kind, is_default=source == _DEFAULT)
 
 
@@ -89,7 +111,7 @@ async def describe_configs(
             if kind == TOPIC:
                 check_topic_name(name)
                 topic = find_topic(parts, request.call, name)
-                configs = topic_configs(topic.config, len(topic.partitions[0].replicas))
+                configs = topic_configs(dict(topic.overrides), len(topic.partitions[0].replicas))
             else:
                 await _check_broker(request, kind, name, [parts.settings.now.node_id])
                 configs = _node_configs(parts.settings.now) if name else []
@@ -111,7 +133,7 @@ async def alter_configs(
         async with refusing(result):
             named = only(name, entries).configs
             changes = [incremental.AlterableConfig(each.name, SET, each.value) for each in named]
-            rest = sorted(KEYS.keys() - {each.name for each in named})
+            rest = sorted({*NAMES} - {each.name for each in named})
             changes += [incremental.AlterableConfig(each, DELETE) for each in rest]
             await _alter(parts, request, kind, name, changes)
     return whole.AlterConfigsResponse(responses=results)
@@ -144,20 +166,45 @@ async def _alter(
                 how = "change a node's settings in its file, and send it SIGHUP"
                 raise refusal(each.name[:255], each.value and "…", how)
         return
-    factor = len(find_topic(parts, request.call, name).partitions[0].replicas)
-    call = pb.AlterTopicRequest(name=name, validate_only=request.body.validate_only)
+    topic = find_topic(parts, request.call, name)
+    values, deleted = _values_and_deletions(changes)
+    native = from_kafka(values, len(topic.partitions[0].replicas))
+    stored = dict(topic.overrides)
+    # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
+    kept = {key for each, key in KEYS.items() if DECLARED + each in stored and each not in deleted}
+    unset = {key for each in deleted for key in keys_of(each)} - kept - native.keys()
+    plain = pb.AlterTopicRequest(
+        name=name, set=native, unset=sorted(unset), validate_only=request.body.validate_only
+    )
+    remembering = pb.AlterTopicRequest(
+        set=declarations(values), unset=[DECLARED + each for each in deleted]
+    )
+    remembering.MergeFrom(plain)
+    try:
+        await request.native("AlterTopic", remembering, pb.AlterTopicResponse)
+    except StreamlogError as error:
+        if not is_from_older_node(error):
+            raise
+        await request.native("AlterTopic", plain, pb.AlterTopicResponse)
+
+
+def _values_and_deletions(
+    changes: Sequence[incremental.AlterableConfig],
+) -> tuple[dict[str, str], list[str]]:
+    values, deleted = {}, []
     for setting, entries in grouped(changes, lambda each: each.name).items():
-        change, key = only(setting, entries), key_of(setting)
+        keys_of(setting)  # Raises for an unknown name.
+        change = only(setting, entries)
         operation = change.config_operation
         if operation == DELETE:
-            call.unset.extend([key] if key else [])
+            deleted.append(setting)
         elif change.value is None:
             raise invalid(f"{setting} has no value: give one, or delete the setting")
-        elif operation == SET or (operation, key) == (APPEND, _POLICY):
-            call.set.update(from_kafka({setting: change.value}, factor))
-        elif (operation, key, change.value) != (SUBTRACT, _POLICY, "compact"):
+        elif operation == SET or (operation, setting) == (APPEND, _POLICY):
+            values[setting] = change.value
+        elif (operation, setting, change.value) != (SUBTRACT, _POLICY, "compact"):
             raise refusal(setting, change.value, f"use SET or DELETE, not operation {operation}")
-    await request.native("AlterTopic", call, pb.AlterTopicResponse)
+    return values, deleted
 
 
 def _resource(entry: Any) -> tuple[int, str]:

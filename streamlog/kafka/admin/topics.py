@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from streamlog.kafka.admin.configs import topic_configs
+from streamlog.kafka.admin.configs import is_from_older_node, topic_configs
 from streamlog.kafka.admin.entries import grouped, invalid, only, refusing
 from streamlog.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
 from streamlog.kafka.admin.replicas import assignment
@@ -20,10 +20,13 @@ from streamlog.kafka.messages import delete_topics as delete
 from streamlog.kafka.records.leaders import find_leader, find_topic
 from streamlog.kafka.topic_ids import NO_UUID, topic_of, uuid_of
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.kafka_topic import from_kafka
-from streamlog.model.settings.topic import TopicConfig
+from streamlog.model.settings.kafka_topic import declarations, from_kafka, is_declaration
 from streamlog.v1 import admin_service_pb2 as pb
-from streamlog.v1.log_service_pb2 import TrimPartitionsRequest, TrimPartitionsResponse
+from streamlog.v1.log_service_pb2 import (
+    TopicMetadata,
+    TrimPartitionsRequest,
+    TrimPartitionsResponse,
+)
 
 DEFAULT: Final = -1
 """As a count."""
@@ -47,18 +50,32 @@ async def create_topics(
             async with refusing(result, _if_invalid(wanted.assignments)):
                 for each in sorted(wanted.assignments, key=lambda each: each.partition_index):
                     call.assignments.append(assignment(name, each.partition_index, each.broker_ids))
-                topic = (await request.native("CreateTopic", call, pb.CreateTopicResponse)).topic
+                topic = await _create(request, call)
                 if not call.validate_only:
                     result.topic_id = uuid_of(parts.cluster.view, topic.topic_id)
                 result.num_partitions = len(topic.partitions)
                 result.replication_factor = factor = call.replication_factor
                 result.configs = [
                     create.CreatableTopicConfigs(each.name, each.value, False, each.config_source)
-                    for each in topic_configs(TopicConfig.from_overrides(call.config), factor)
+                    for each in topic_configs(call.config, factor)
                 ]
     changed = [each.name for each in results if not each.error_code]
     await _spread(parts, changed, request.body.timeout_ms)
     return create.CreateTopicsResponse(topics=results)
+
+
+async def _create(
+    request: Request[create.CreateTopicsRequest], call: pb.CreateTopicRequest
+) -> TopicMetadata:
+    """Afterwards `call.config` has the overrides that the topic stores."""
+    try:
+        return (await request.native("CreateTopic", call, pb.CreateTopicResponse)).topic
+    except StreamlogError as error:
+        if not is_from_older_node(error):
+            raise
+    for key in list(filter(is_declaration, call.config)):
+        del call.config[key]
+    return (await request.native("CreateTopic", call, pb.CreateTopicResponse)).topic
 
 
 def _creation(parts: Parts, wanted: create.CreatableTopic) -> pb.CreateTopicRequest:
@@ -76,11 +93,12 @@ def _creation(parts: Parts, wanted: create.CreatableTopic) -> pb.CreateTopicRequ
             raise StreamlogError(reason, why)
     if factor == DEFAULT:
         factor = parts.cluster.operations.default_replication_factor
+    values = {each.name: each.value for each in wanted.configs}
     return pb.CreateTopicRequest(
         name=wanted.name,
         partition_count=max(count, 0),
         replication_factor=factor,
-        config=from_kafka({each.name: each.value for each in wanted.configs}, factor),
+        config=from_kafka(values, factor) | declarations(values),
     )
 
 

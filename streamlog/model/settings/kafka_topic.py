@@ -1,19 +1,59 @@
-"""Settings of topics by Kafka's names and values, to and from ours.
+"""Translates topic settings between Kafka's names and values and the native ones.
 
-A value is accepted if it is translated, or if it asks for nothing that a topic does not do anyway; then
-nothing is stored.
+Each of Kafka's settings is of one of three kinds:
+
+- It has a native counterpart, and is translated.
+- It tunes a mechanism that does not exist here, and has no effect.
+- It asks for behaviour that a topic cannot have, such as compaction, and is refused.
+
+A topic also stores each accepted value as it was declared, under the key `kafka.NAME`. DescribeConfigs
+reports that value, so tools that compare a topic with its declaration find no drift (ADR 45).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import replace
-from typing import Final
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any, Final
 
-from streamlog.model.settings.setting import ChoiceSetting, IntegerSetting, refusal, unknown_key
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.setting import (
+    BooleanSetting,
+    ChoiceSetting,
+    IntegerSetting,
+    Setting,
+    refusal,
+    unknown_key,
+)
 from streamlog.model.settings.topic import TOPIC_SETTINGS, UNLIMITED, TopicConfig
 
+DECLARED: Final = "kafka."
+"""The prefix of the keys under which declared values are stored."""
+_TEXT_CHARACTERS_MAX: Final = 4_096
+_INT_MAX: Final = 2**31 - 1
 _LONG_MAX: Final = 2**63 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class _PatternSetting(Setting[str]):
+    """Text that is only checked for its form."""
+
+    pattern: str
+    description: str
+
+    @property
+    def allowed(self) -> str:
+        return f"{self.description}, in at most {_TEXT_CHARACTERS_MAX} characters"
+
+    def check(self, value: object) -> str:
+        text = str(value)
+        if len(text) > _TEXT_CHARACTERS_MAX or not re.fullmatch(self.pattern, text, re.ASCII):
+            raise refusal(self.key, value, self.allowed)
+        return text
+
+
 _RENAMED: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
@@ -21,64 +61,120 @@ _RENAMED: Final = {
 _NATIVE_ONLY: Final = ("deduplication.window.ms",)
 """Kafka's records have no ids, and tools that copy settings to Kafka would fail on it."""
 KEYS: Final = {_RENAMED.get(key, key): key for key in TOPIC_SETTINGS if key not in _NATIVE_ONLY}
-"""Ours, by Kafka's names."""
+"""The native keys, by Kafka's names."""
 _WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
-_MIN_IN_SYNC: Final = "min.insync.replicas"
-_FLUSH: Final = {"flush.messages": "1", "flush.ms": "0"}
-"""Upper bounds, so any value holds."""
-_DEFAULT_ONLY: Final = {
-    "compression.gzip.level": "-1",
-    "compression.lz4.level": "9",
-    "delete.retention.ms": "86400000",
-    "file.delete.delay.ms": "60000",
-    "follower.replication.throttled.replicas": "",
-    "index.interval.bytes": "4096",
-    "leader.replication.throttled.replicas": "",
-    "local.retention.bytes": "-2",
-    "local.retention.ms": "-2",
-    "max.compaction.lag.ms": str(_LONG_MAX),
-    "min.cleanable.dirty.ratio": "0.5",
-    "min.compaction.lag.ms": "0",
-    "preallocate": "false",
-    "remote.log.copy.disable": "false",
-    "remote.log.delete.on.disable": "false",
-    "remote.storage.enable": "false",
-    "segment.index.bytes": "10485760",
-    "segment.jitter.ms": "0",
-    "unclean.leader.election.enable": "false",
+_OTHER_CODECS: Final = ("gzip", "snappy", "lz4")
+"""With these, batches are stored as they come. Recoding to zstd would lock out clients that lack it."""
+_KAFKAS_RANGES: Final = {
+    "compression.zstd.level": IntegerSetting(3, -131_072, 22),
+    "segment.bytes": IntegerSetting(1 << 30, 14, _INT_MAX),
+    "segment.ms": IntegerSetting(1, 1, _LONG_MAX),
 }
-"""Of mechanisms that do not exist here, with Kafka's defaults, which templates spell out."""
-_NAMES: Final = (*KEYS, _MIN_IN_SYNC, *_FLUSH, *_DEFAULT_ONLY)
+"""These only tune the storage, so a value outside the native range becomes the nearest one in it."""
+
+_MIN_IN_SYNC: Final = "min.insync.replicas"
+_DIFFERENCE: Final = "message.timestamp.difference.max.ms"
+_DIFFERENCE_KEYS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
+"""Kafka 3.x has one setting for both, which either of them overrides."""
+_REPLICAS: Final = _PatternSetting("", r"(\*|\d+:\d+( *, *\d+:\d+)*)?", "* or PARTITION:NODE pairs")
+_WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
+    "compression.gzip.level": IntegerSetting(-1, -1, 9),
+    "compression.lz4.level": IntegerSetting(9, 1, 17),
+    "delete.retention.ms": IntegerSetting(86_400_000, 0, _LONG_MAX),
+    "file.delete.delay.ms": IntegerSetting(60_000, 0, _LONG_MAX),
+    "flush.messages": IntegerSetting(1, 0, _LONG_MAX),
+    "flush.ms": IntegerSetting(0, 0, _LONG_MAX),
+    "follower.replication.throttled.replicas": _REPLICAS,
+    "index.interval.bytes": IntegerSetting(4_096, 0, _INT_MAX),
+    "leader.replication.throttled.replicas": _REPLICAS,
+    "local.retention.bytes": IntegerSetting(-2, -2, _LONG_MAX),
+    "local.retention.ms": IntegerSetting(-2, -2, _LONG_MAX),
+    "max.compaction.lag.ms": IntegerSetting(_LONG_MAX, 1, _LONG_MAX),
+    "message.downconversion.enable": BooleanSetting(True),
+    "message.format.version": _PatternSetting("3.0-IV1", r"\d[-.\w]{2,30}", "a Kafka version"),
+    "min.cleanable.dirty.ratio": _PatternSetting(
+        "0.5", r"0\.?|0?\.\d+|1(\.0*)?|\d(\.\d+)?[eE]-0*[1-9]\d?", "a number from 0 to 1"
+    ),
+    "min.compaction.lag.ms": IntegerSetting(0, 0, _LONG_MAX),
+    _MIN_IN_SYNC: IntegerSetting(1, 1, _INT_MAX),
+    "preallocate": BooleanSetting(False),
+    "remote.log.copy.disable": BooleanSetting(False),
+    "remote.log.delete.on.disable": BooleanSetting(False),
+    "remote.storage.enable": BooleanSetting(False),
+    "segment.index.bytes": IntegerSetting(10_485_760, 4, _INT_MAX),
+    "segment.jitter.ms": IntegerSetting(0, 0, _LONG_MAX),
+    "unclean.leader.election.enable": BooleanSetting(False),
+}
+"""With the value that is described by default, and the values that Kafka allows."""
+_NEVER_TRUE: Final = {
+    "remote.storage.enable": "tiered storage is not supported, so all records stay on the nodes' disks",
+    "unclean.leader.election.enable": (
+        "it is not supported, because a replica that lacks acknowledged records is never elected"
+    ),
+}
+_ALWAYS_MET: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
+"""Every accepted value of these holds, because a majority fsyncs each write."""
+_REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
+"""Described only where they were declared: a tool could not copy them to Kafka 4."""
+NAMES: Final = (*KEYS, *_WITHOUT_EFFECT, _DIFFERENCE)
 
 
-def key_of(name: str) -> str | None:
-    """Our key; None: nothing is stored for it. Raises StreamlogError(INVALID_CONFIG)."""
-    if name not in _NAMES:
-        raise unknown_key(name, _NAMES, "a topic")
-    return KEYS.get(name)
+def keys_of(name: str) -> tuple[str, ...]:
+    """Return the native keys that a setting changes. Raises StreamlogError(INVALID_CONFIG)."""
+    if name not in NAMES:
+        raise unknown_key(name, NAMES, "a topic")
+    if name == _DIFFERENCE:
+        return _DIFFERENCE_KEYS
+    return (KEYS[name],) if name in KEYS else ()
 
 
 def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dict[str, str]:
-    """Our overrides. Raises StreamlogError(INVALID_CONFIG), in Kafka's words, for the first bad one."""
+    """Return the native overrides for these settings.
+
+    Raises StreamlogError(INVALID_CONFIG), with Kafka's name, for the first value that is refused.
+    """
     overrides = {}
-    for name, text in values.items():
-        key = key_of(name)
-        if text is None:
-            raise refusal(name, "null", "give a value, or leave the setting out")
-        if key is None:
-            _check_holds(name, text.strip(), replication_factor)
-        else:
-            overrides[key] = _translated(name, text.strip())
+    for name in sorted(values, key=lambda name: name != _DIFFERENCE):
+        declared, native = _parsed(name, values[name])
+        overrides |= dict.fromkeys(keys_of(name), native)
+        majority = replication_factor // 2 + 1
+        # Kafka, too, waits for no more replicas than there are.
+        if name == _MIN_IN_SYNC and min(int(declared), replication_factor) > majority:
+            why = f"writes wait for a majority of {replication_factor} replicas"
+            raise refusal(name, declared, f"1 to {majority}, as {why}")
     return overrides
 
 
+def declarations(values: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the overrides that remember these settings. Raises as `from_kafka`."""
+    return {DECLARED + name: _parsed(name, text)[0] for name, text in values.items()}
+
+
+def is_declaration(key: str) -> bool:
+    """Return whether a topic's override of this key remembers one of Kafka's settings."""
+    return key.startswith(DECLARED) and key.removeprefix(DECLARED) in NAMES
+
+
+def check_declaration(key: str, text: str) -> None:
+    """Raise INVALID_CONFIG unless `declarations` could have returned this override."""
+    name = key.removeprefix(DECLARED)
+    if text != (declared := _parsed(name, text)[0]):
+        raise refusal(key, text, f"write it as {declared!r}")
+
+
+def is_ignored(name: str, text: str) -> bool:
+    """Return whether an accepted setting asks for something that does not happen here."""
+    if name in _WITHOUT_EFFECT and name not in _ALWAYS_MET:
+        return _parsed(name, text)[0] != _default_of(name)
+    return name == "compression.type" and text in _OTHER_CODECS
+
+
 def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
-    """All that is in force, by name."""
+    """Return every setting as it is in force, by name, without regard to what was declared."""
     values = {
-        **_FLUSH,
-        _MIN_IN_SYNC: str(replication_factor // 2 + 1),
-        "unclean.leader.election.enable": "false",
+        name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
     }
+    values[_MIN_IN_SYNC] = str(replication_factor // 2 + 1)
     for name, key in KEYS.items():
         text = config.value_text(key)
         is_endless = name.endswith(".max.ms") and text == str(UNLIMITED)
@@ -86,27 +182,57 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
     return dict(sorted(values.items()))
 
 
-def _translated(name: str, text: str) -> str:
-    setting = replace(TOPIC_SETTINGS[KEYS[name]], key=name)
+def declared_values(
+    overrides: Iterable[tuple[str, str]], config: TopicConfig, replication_factor: int
+) -> dict[str, str]:
+    """Return what was declared for a topic, by name, except what a native change has since replaced."""
+    values = {}
+    for key, text in overrides:
+        if is_declaration(key):
+            name = key.removeprefix(DECLARED)
+            with suppress(StreamlogError):  # The replication factor may have changed.
+                native = from_kafka({name: text}, replication_factor)
+                if not native or any(config.value_text(k) == v for k, v in native.items()):
+                    values[name] = text
+    return values
+
+
+def _default_of(name: str) -> str:
+    return _WITHOUT_EFFECT[name].format(_WITHOUT_EFFECT[name].default)
+
+
+def _parsed(name: str, given: str | None) -> tuple[str, str]:
+    """Return the value as Kafka would describe it, and the native value, if the setting has one."""
+    keys = keys_of(name)
+    if given is None:
+        raise refusal(name, "null", "give a value, or leave the setting out")
+    text = given.strip()
+    setting = replace(TOPIC_SETTINGS[keys[0]] if keys else _WITHOUT_EFFECT[name], key=name)
+    if not keys:
+        if (value := setting.parse(text)) is True and name in _NEVER_TRUE:
+            raise refusal(name, text, f"{_NEVER_TRUE[name]}; leave it out, or set it to false")
+        return setting.format(value), ""
     if isinstance(setting, ChoiceSetting):
-        ours = {_WORDS.get(word, word): word for word in setting.choices}
-        return ours[replace(setting, choices=tuple(ours)).parse(text)]
+        return text, _chosen(setting, text)
     assert isinstance(setting, IntegerSetting)
+    if name in _KAFKAS_RANGES:
+        number = replace(_KAFKAS_RANGES[name], key=name).parse(text)
+        return str(number), str(min(max(number, setting.minimum), setting.maximum))
     if setting.unlimited is not None and text.isdecimal() and len(text) <= len(str(_LONG_MAX)):
         # Kafka's users write 0 for "at once", and a huge number for "never".
-        text = str(UNLIMITED if int(text) > setting.maximum else max(int(text), setting.minimum))
-    return str(setting.parse(text))
+        number = int(text)
+        native = UNLIMITED if number > setting.maximum else max(number, setting.minimum)
+        return str(number), str(native)
+    return (str(setting.parse(text)),) * 2
 
 
-def _check_holds(name: str, text: str, replication_factor: int) -> None:
-    if name in _DEFAULT_ONLY:
-        if text.lower() != _DEFAULT_ONLY[name]:
-            allowed = f"it is not supported; leave it out, or at {_DEFAULT_ONLY[name]!r}"
-            raise refusal(name, text, allowed)
-        return
-    value = IntegerSetting(1, 0, _LONG_MAX, key=name).parse(text)
-    majority = replication_factor // 2 + 1
-    # Kafka, too, waits for no more replicas than there are.
-    if name == _MIN_IN_SYNC and not 1 <= min(value, replication_factor) <= majority:
-        allowed = f"1 to {majority}, as writes wait for a majority of {replication_factor} replicas"
-        raise refusal(name, text, allowed)
+def _chosen(setting: ChoiceSetting, text: str) -> str:
+    native = {_WORDS.get(word, word): word for word in setting.choices}
+    if setting.key == "compression.type":
+        native |= dict.fromkeys(_OTHER_CODECS, "producer")
+    if setting.key == "cleanup.policy" and "compact" in text:
+        why = (
+            "compaction is not supported yet; use delete, with retention.ms=-1 to keep every record"
+        )
+        raise refusal(setting.key, text, why)
+    return native[replace(setting, choices=tuple(native)).parse(text)]

@@ -150,7 +150,7 @@ def test_what_is_refused_or_only_validated_changes_nothing(world):
         ("", "num_partitions=4", creating(count=4, validate_only=True)),
         ("", "", growing(2, validate_only=True)),
         ("", "", altering(good, validate_only=True)),
-        ("", "", altering(("min.insync.replicas", SET, "1"), ("flush.ms", DELETE))),
+        ("", "", altering(("flush.ms", DELETE))),
         ("TOPIC_ALREADY_EXISTS", "", creating("t")),
         ("INVALID_TOPIC_EXCEPTION", "a b", creating("a b")),
         ("INVALID_TOPIC_EXCEPTION", "", asking("a b")),

@@ -667,13 +667,29 @@ static inline bool read_kafka_record(Span *input, NewRecord *record, int64_t *de
     return rest.size == 0;
 }
 
-/* Names beyond ASCII are Python's to judge. */
+/* Whether this is UTF-8 (RFC 3629): no overlong form, no surrogate, nothing above U+10FFFF.
+ * Unlike is_utf8, it runs without the interpreter's lock. */
+static bool is_text(Span text) {
+    for (size_t at = 0; at < text.size;) {
+        uint32_t point = text.data[at++];
+        if (point < 0x80) continue;
+        size_t more = point >= 0xF0 ? 3 : point >= 0xE0 ? 2 : 1;
+        if (point < 0xC0 || point > 0xF4 || more > text.size - at) return false;
+        uint32_t least = more == 3 ? 0x10000 : more == 2 ? 0x800 : 0x80;
+        for (point &= 0x3Fu >> more; more > 0; more--, at++) {
+            if ((text.data[at] & 0xC0) != 0x80) return false;
+            point = point << 6 | (text.data[at] & 0x3F);
+        }
+        if (point < least || point > 0x10FFFF || (point >= 0xD800 && point < 0xE000)) return false;
+    }
+    return true;
+}
+
+/* Python judges and converts the names that are null, empty or not UTF-8. */
 static inline bool has_plain_names(const NewRecord *record) {
     for (size_t index = 0; index < record->header_count; index++) {
         Span name = record->headers[index].name;
-        if (name.size == 0 || name.size > HEADER_NAME_BYTES_MAX) return false;
-        for (size_t at = 0; at < name.size; at++)
-            if (name.data[at] >= 0x80) return false;
+        if (name.size == 0 || !is_text(name)) return false;
     }
     return true;
 }
@@ -708,7 +724,8 @@ static bool write_native_records(Conversion *work) {
     const uint8_t *start = work->input.data;
     do {
         int64_t delta_ms;
-        if (!read_kafka_record(&work->input, &record, &delta_ms)) return false;
+        if (!read_kafka_record(&work->input, &record, &delta_ms) || !has_plain_names(&record))
+            return false;
         work->greatest_delta_ms = Py_MAX(work->greatest_delta_ms, delta_ms);
         record.offset_delta = (uint64_t)work->count++;
         Output counted = {0};

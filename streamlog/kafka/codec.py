@@ -23,8 +23,6 @@ from typing import Any, ClassVar, Final, TypeVar
 
 ELEMENTS_MAX: Final = 65_536
 """Of all arrays and tagged fields of a message together."""
-TAGS_MAX: Final = 64
-"""Of one structure."""
 STRING_BYTES_MAX: Final = 2**15 - 1
 _NEVER: Final = 2**15
 _FORMATS: Final = {
@@ -142,8 +140,6 @@ class Reader:
 
     def skip_tagged_fields(self) -> None:
         if count := self.varint():
-            if count > TAGS_MAX:
-                raise Malformed(f"{count} tagged fields, at most {TAGS_MAX} are allowed")
             for _ in self.counted(count):
                 self.varint()
                 self.take(self.varint())

@@ -3,7 +3,8 @@
 This is work per record: for Kafka's batches it never runs on a node's event loop. It is the reference:
 the compiled codec has a fast path for the three functions that it names alike.
 
-Invariant: what `read_kafka_records` takes is a valid native record, too.
+Invariant: native readers can read whatever `read_kafka_records` takes. As in Kafka, a header's name may
+be any bytes; where those are not UTF-8, native readers get U+FFFD, as Java's consumer does.
 """
 
 from __future__ import annotations
@@ -19,14 +20,13 @@ from streamlog.model.batch import (
 )
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.record_set import (
-    HEADERS_MAX,
+    KAFKA_HEADERS_MAX,
     MalformedPayload,
     decode_payload,
     new_decompressor,
 )
 from streamlog.v1.record_pb2 import Record, RecordSet
 
-HEADER_NAME_BYTES_MAX: Final = 255
 PIECE_BYTES: Final = 1024 * 1024
 """A RecordSet that is made of Kafka's records ends with the one that reaches so many of their bytes."""
 
@@ -75,13 +75,17 @@ def read_kafka_records(plain: bytes, at: int = 0) -> Iterator[tuple[KafkaRecord,
         key, at = _read_bytes(plain, at)
         value, at = _read_bytes(plain, at)
         count, at = _read_varint(plain, at)
-        if not 0 <= count <= HEADERS_MAX:
-            raise MalformedPayload(f"a record has {count} headers, allowed are 0 to {HEADERS_MAX}")
+        if not 0 <= count <= KAFKA_HEADERS_MAX:
+            raise MalformedPayload(
+                f"a record has {count} headers, allowed are 0 to {KAFKA_HEADERS_MAX}"
+            )
         headers = []
         for _ in range(count):
             name, at = _read_bytes(plain, at)
             content, at = _read_bytes(plain, at)
-            headers.append((_header_name(name or b""), content))
+            if name is None:
+                raise MalformedPayload("a header's name is null; it may be empty, but not null")
+            headers.append((name.decode(errors="replace"), content))
         if at - start != size:
             raise MalformedPayload(f"a record of {at - start} bytes says that it has {size}")
         yield KafkaRecord(offset_delta, timestamp_delta_ms, key, value, headers), at
@@ -155,17 +159,6 @@ def _native(record: KafkaRecord, offset_delta: int) -> Record:
         offset_delta=offset_delta,
         timestamp_delta_ms=record.timestamp_delta_ms,
     )
-
-
-def _header_name(name: bytes) -> str:
-    if not 1 <= len(name) <= HEADER_NAME_BYTES_MAX:
-        raise MalformedPayload(
-            f"a header's name has {len(name)} bytes, allowed are 1 to {HEADER_NAME_BYTES_MAX}"
-        )
-    try:
-        return name.decode()
-    except UnicodeDecodeError:
-        raise MalformedPayload(f"the header name {name!r} is not UTF-8") from None
 
 
 def _read_varint(plain: bytes, at: int) -> tuple[int, int]:

@@ -38,12 +38,17 @@ COMPRESS_FROM_BYTES: Final = 128
 RECORD_TAG: Final = 0x0A
 """RecordSet.records."""
 HEADERS_MAX: Final = 255
-"""Of a record."""
+"""The most that native producers give a record."""
+KAFKA_HEADERS_MAX: Final = 65_536
+"""The most that a record of a Kafka producer may have. Kafka itself only limits the bytes."""
 
 _MESSAGE_TAGS: Final = b"\x0a\x8a\x1a\x9a"
 """Each record and header begins with one of these bytes; a tag may be a padded varint."""
 _UNCOUNTED_MAX: Final = 1 << 19
 """Records and headers that are parsed without being counted first: some 50 MiB."""
+_SPARE_HEADERS: Final = _UNCOUNTED_MAX + KAFKA_HEADERS_MAX
+"""How many headers the records of a stored payload may have beyond HEADERS_MAX each, in total. A
+payload that was converted from Kafka's format holds at most 1 MiB of records, and one more record."""
 _WALKED_FROM_BYTES: Final = 256 * 1024
 """A shorter record's headers are counted by parsing it."""
 _FIXED_BYTES: Final = {1: 8, 5: 4}
@@ -151,17 +156,22 @@ def decode_payload(
     codec: int,
     uncompressed_bytes: int,
     decompressor: zstandard.ZstdDecompressor,
+    *,
+    spare_headers: int = _SPARE_HEADERS,
 ) -> record_pb2.RecordSet:
-    """The records of a payload. Raises MalformedPayload."""
+    """Return the records of a payload. Raises MalformedPayload.
+
+    Pass `spare_headers=0` for a payload that a native producer has just sent.
+    """
     plain = inflate(payload, codec, uncompressed_bytes, decompressor)
     try:
-        _check_counts(plain)
+        _check_counts(plain, spare_headers)
         return record_pb2.RecordSet.FromString(plain)
     except DecodeError as error:
         raise MalformedPayload(f"the payload is not a RecordSet: {error}") from None
 
 
-def _check_counts(plain: bytes) -> None:
+def _check_counts(plain: bytes, spare_headers: int) -> None:
     """Refuse what would take gigabytes to parse. Ordinary payloads cost no work per record."""
     if len(plain) <= 2 * _UNCOUNTED_MAX:
         return
@@ -169,10 +179,13 @@ def _check_counts(plain: bytes) -> None:
         return
     for record in _values(plain, RECORDS_PER_BATCH_MAX, "records"):
         if len(record) >= _WALKED_FROM_BYTES:
-            for _ in _values(record, 2 * HEADERS_MAX, "fields in a record"):
-                pass
-        elif (count := len(record_pb2.Record.FromString(record).headers)) > HEADERS_MAX:
-            raise MalformedPayload(f"a record has {count} headers, at most {HEADERS_MAX}")
+            fields = _values(record, 2 * HEADERS_MAX + spare_headers, "fields in a record")
+            spare_headers -= max(0, sum(1 for _ in fields) - 2 * HEADERS_MAX)
+            continue
+        count, most = len(record_pb2.Record.FromString(record).headers), HEADERS_MAX + spare_headers
+        if count > most:
+            raise MalformedPayload(f"a record has {count} headers, at most {most}")
+        spare_headers -= max(0, count - HEADERS_MAX)
 
 
 def _values(message: bytes, count_max: int, what: str) -> Iterator[bytes]:

@@ -18,7 +18,6 @@ from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.dead_letter import QUEUE_HEADER, TIMESTAMP_HEADER, dead_letter_headers
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.record_set import HEADERS_MAX
 from streamlog.queues.allowance import lacking_on_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import DEAD, SENDING
@@ -149,6 +148,6 @@ class DeadLetters:
         return Record(
             key=record.key if record.HasField("key") else None,
             value=record.value if record.HasField("value") else None,
-            headers=[{"name": name, "value": value} for name, value in headers[-HEADERS_MAX:]],
+            headers=[{"name": name, "value": value} for name, value in headers],
             timestamp_delta_ms=self._clock.wall_ms(),
         )

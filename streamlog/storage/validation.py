@@ -92,7 +92,7 @@ class BatchValidator:
         codec = draft.format_and_flags >> CODEC_SHIFT & _CODEC_MASK
         try:
             record_set = decode_payload(
-                draft.payload, codec, draft.uncompressed_bytes, self._decompressor
+                draft.payload, codec, draft.uncompressed_bytes, self._decompressor, spare_headers=0
             )
         except MalformedPayload as error:
             raise StreamlogError(Reason.INVALID_BATCH, str(error)) from error

@@ -31,6 +31,14 @@ KINDS = [
     Event(b"", None, timestamp_ms=BASE_MS + 900),
     Event(bytes(range(256)), None, (("größe", b"1"),)),
 ]
+ODD_HEADERS = (
+    ("", b"no name"),
+    ("n" * 1_000, None),
+    (b"gr\xf6\xdfe", b"not text"),
+    *((f"hop-{number}", b"") for number in range(1_000)),
+)
+"""Kafka accepts these, and the native producer does not."""
+ODD_HEADERS_AS_TEXT = (*ODD_HEADERS[:2], ("gr\ufffd\ufffde", b"not text"), *ODD_HEADERS[3:])
 
 
 def varint(number):

@@ -1,5 +1,7 @@
 """The compiled codec does with Kafka's records what Python does, or declines."""
 
+from itertools import product
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,6 +33,18 @@ def test_both_agree_on_sound_and_on_damaged_records(events):
             assert converted == python.kafka_to_native(other, 0)
     for other in damaged(native[0]):
         codec.native_to_kafka(other)  # For the sanitizers: nodes convert only what protobuf took.
+
+
+def test_header_names_are_converted_only_if_they_are_utf8():
+    edges = (0x00, 0x7F, 0x80, 0x8F, 0x90, 0x9F, 0xA0, 0xBF, 0xC0)
+    for first, second, rest in product(
+        range(0x7F, 0x100), edges, (b"", b"\x80", b"\xbf\xbf", b"a")
+    ):
+        name = bytes([first, second]) + rest
+        plain = record(Event(headers=((name, None),)), 0, 0)
+        is_text = name.decode(errors="ignore").encode() == name
+        expected = python.kafka_to_native(plain, 0) if is_text else None
+        assert compiled.codec.kafka_to_native(plain, 0) == expected, name
 
 
 def damaged(data):

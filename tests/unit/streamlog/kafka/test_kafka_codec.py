@@ -39,7 +39,7 @@ def test_bytes_of_both_forms_and_unknown_tags():
         ("80 80 80 80 80 01", "more than five bytes"),
         ("ff ff ff ff 07", f"at most {ELEMENTS_MAX}"),
         ("02 81 80 02", "a string of 32768 bytes"),
-        ("01 41", "65 tagged fields"),
+        ("01 ff ff 07", f"at most {ELEMENTS_MAX}"),
     ],
 )
 def test_malformed_bytes_are_refused(data, words):

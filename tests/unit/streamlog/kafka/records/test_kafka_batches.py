@@ -162,10 +162,8 @@ WRONG = {
     "timestamp is 4611686018427387904": batch([Event(), Event(timestamp_ms=2**62)]),
     "timestamp is -4611686018427387904": batch([Event(), Event(timestamp_ms=-(2**62))]),
     "timestamp is 4611686018427387905": batch(first_ms=2**62 + 1),
-    "name has 0 bytes": named(None),
-    "name has 256 bytes": named("n" * 256),
-    "not UTF-8": named(b"\xff"),
-    "256 headers": named(*"n" * 256),
+    "name is null": named(None),
+    "65537 headers": named(*"n" * 65_537),
     "-1 headers": batch(payload=ONE[:-1] + varint(-1)),
     "attributes 0x2": batch(payload=sized(b"\2" + ONE[2:])),
     "says that it has 8": batch(payload=sized(ONE[1:] + b"\0")),
@@ -216,9 +214,9 @@ async def test_only_short_calls_of_c_run_on_the_loop(compression, pack):
         return batch(compression=compression, payload=pack(record(Event(value))))
 
     many_blocks = COMPRESSIONS["snappy"](record(Event(bytes(20))), xerial_blocksize=1)
-    short = [batch(), packed(bytes(60_000))]
+    short = [batch(), batch(KINDS), packed(bytes(60_000))]
     long = [
-        batch(KINDS),
+        named(""),
         batch([Event(bytes(2**20))]),
         batch(compression="snappy", payload=many_blocks),
     ]

@@ -51,6 +51,7 @@ VERSIONS: Final = {
     "SaslAuthenticate": "0-2",
     "CreatePartitions": "0-3",
     "DeleteGroups": "0-2",
+    "ElectLeaders": "0-2",
     "IncrementalAlterConfigs": "0-1",
     "AlterPartitionReassignments": "0-1",
     "ListPartitionReassignments": "0",
@@ -58,12 +59,17 @@ VERSIONS: Final = {
     "DescribeClientQuotas": "0-1",
     "DescribeUserScramCredentials": "0",
     "AlterUserScramCredentials": "0",
+    "DescribeQuorum": "0-2",
     "DescribeCluster": "0-2",
     "ConsumerGroupHeartbeat": "0-1",
     "ConsumerGroupDescribe": "0-1",
+    "DescribeTopicPartitions": "0",
     "ShareGroupHeartbeat": "1",
+    "ShareGroupDescribe": "1",
     "ShareFetch": "1",
     "ShareAcknowledge": "1",
+    "DescribeShareGroupOffsets": "0",
+    "DeleteShareGroupOffsets": "0",
     "ConsumerProtocolSubscription": "0-3",
     "ConsumerProtocolAssignment": "0-3",
 }
@@ -78,15 +84,16 @@ _REMOVED: Final = {
 }
 """Fields that left the schemas when Kafka 4.0 dropped their versions. For each structure: the field
 before it, and its name, type, versions and default."""
-_KEYWORD_ONLY: Final = {
-    *((structure, removed[1]) for structure, removed in _REMOVED.items()),
-    ("TopicProduceData", "TopicId"),
-    ("TopicProduceResponse", "TopicId"),
+_LAST_IN_CLASS: Final = {
+    **{(structure, name): before for structure, (before, name, *_) in _REMOVED.items()},
+    ("TopicProduceData", "TopicId"): "Name",
+    ("TopicProduceResponse", "TopicId"): "Name",
 }
-"""Fields that few versions have. They take no position among the arguments of their class."""
+"""Fields that few versions have, with the field before each on the wire. They come last in their
+classes, so that the usual fields can be given by position."""
 
 _TYPES: Final = {
-    **dict.fromkeys(("int8", "int16", "int32", "int64"), ("int", "0")),
+    **dict.fromkeys(("int8", "int16", "uint16", "int32", "int64"), ("int", "0")),
     "float64": ("float", "0.0"),
     "bool": ("bool", "False"),
     "string": ("str", '""'),
@@ -111,6 +118,8 @@ def snake_case(name: str) -> str:
 def module(schemas: list[dict[str, Any]], served: range) -> str:
     """The source of these messages; a class that both have is written once."""
     lines = [_HEAD]
+    if len(schemas) == 2:
+        _rename_clashes(*schemas)
     for schema in schemas:
         if served[-1] not in _versions(schema["validVersions"]):
             raise ValueError(f"{schema['name']} has only the versions {schema['validVersions']}")
@@ -124,17 +133,36 @@ def module(schemas: list[dict[str, Any]], served: range) -> str:
     return "\n".join(dict.fromkeys(lines)) + "\n"
 
 
+def _rename_clashes(request: dict[str, Any], response: dict[str, Any]) -> None:
+    """Prefix a request's structure with "Requested" if the response has another one of its name."""
+
+    def structures(fields: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+        for field in fields:
+            if "fields" in field and "tag" not in field:
+                yield field
+                yield from structures(field["fields"])
+
+    def shape(field: dict[str, Any]) -> list[Any]:
+        return [(each["name"], "fields" in each and shape(each)) for each in field["fields"]]
+
+    taken = {each["type"]: shape(each) for each in structures(response["fields"])}
+    for each in structures(request["fields"]):
+        if taken.get(each["type"], shape(each)) != shape(each):
+            each["type"] = re.sub(r"\w+", r"Requested\g<0>", each["type"])
+
+
 def _classes(
     name: str, head: list[str], fields: list[dict[str, Any]], served: range
 ) -> Iterator[str]:
     """A class, after those of its fields."""
-    body = list(head)
+    body, last = list(head), list[str]()
     for field in _with_removed(name, fields):
         if "tag" not in field and (versions := _versions(field["versions"], served)):
             if "fields" in field:
                 yield from _classes(field["type"].removeprefix("[]"), [], field["fields"], versions)
-            body.append(_field(field, versions, served, (name, field["name"]) in _KEYWORD_ONLY))
-    yield "\n    ".join([f"@dataclass(slots=True)\nclass {name}:", *body])
+            after = _LAST_IN_CLASS.get((name, field["name"]), "")
+            (last if after else body).append(_field(field, versions, served, after))
+    yield "\n    ".join([f"@dataclass(slots=True)\nclass {name}:", *body, *last])
 
 
 def _with_removed(structure: str, fields: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
@@ -144,7 +172,7 @@ def _with_removed(structure: str, fields: list[dict[str, Any]]) -> Iterator[dict
             yield dict(zip(("name", "type", "versions", "default"), removed[1:], strict=True))
 
 
-def _field(field: dict[str, Any], versions: range, served: range, is_keyword_only: bool) -> str:
+def _field(field: dict[str, Any], versions: range, served: range, after: str) -> str:
     item = field["type"].removeprefix("[]").replace("records", "bytes")
     nullable = _versions(field.get("nullableVersions", "none"), versions)
     given = str(field.get("default", ""))
@@ -167,8 +195,8 @@ def _field(field: dict[str, Any], versions: range, served: range, is_keyword_onl
     if nullable:
         annotation += " | None"
         arguments.append(f"null_since={nullable.start}")
-    if is_keyword_only:
-        arguments.append("kw_only=True")
+    if after:
+        arguments.append(f"after={snake_case(after)!r}")
     return f"{snake_case(field['name'])}: {annotation} = wire({', '.join(arguments)})"
 
 

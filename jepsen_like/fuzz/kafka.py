@@ -40,6 +40,8 @@ def sample(rng: Random, kind: Any, version: int) -> Any:
             return rng.choice(("", "orders", "é" * 100))
         case "bytes" | "uuid":
             return rng.randbytes(16 if kind == "uuid" else rng.randrange(200))
+        case "uint16":
+            return rng.randrange(1 << 16)
         case "float64":
             return rng.random()
         case "bool":

@@ -53,6 +53,7 @@ class Access:
         self._audit = Audit(config.node_id, clock, ports.audit)
         self._authenticator = Authenticator(view, clock, random, ports, self._audit)
         self._tasks = TaskOwner(self._task_failed)
+        self.audit = self._audit
         self.quotas = Quotas(view, clock)
         self.logins = Logins(settings, view, random, worker, self._authenticator, self._audit)
         parts = (config.authentication, view, self._authenticator, self.quotas, self._audit)

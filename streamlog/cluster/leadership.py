@@ -67,6 +67,14 @@ class Leadership:
             _log.info("leaders_returned", extra={"moved": sum(moved), "due": len(due)})
         return sum(moved)
 
+    async def elect_preferred_leader(self, group: ReplicatedGroup) -> bool:
+        """Hand a partition that this node leads to its preferred leader now, if that one is ready.
+
+        Returns whether it was handed over.
+        """
+        target = self._preferred_leader_of(group) if group.established else None
+        return target is not None and await transfer_leadership(group, [target])
+
     async def leave_out_of_service(self) -> None:
         """One round: a node in maintenance, or one that is drained, hands over all it leads."""
         if self._in_service(self._node_id):

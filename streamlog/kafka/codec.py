@@ -2,7 +2,7 @@
 
 | kind | in older versions | in flexible versions (KIP-482) |
 |---|---|---|
-| int8 to int64, bool, uuid | 1 to 8 bytes, 1, 16 | the same |
+| integers, bool, uuid | 1 to 8 bytes, 1, 16 | the same |
 | string | int16 length, UTF-8 | unsigned varint of length + 1, UTF-8 |
 | bytes, array | int32 length, content | unsigned varint of length + 1, content |
 | null | length -1 | varint 0 |
@@ -28,6 +28,7 @@ _NEVER: Final = 2**15
 _FORMATS: Final = {
     "int8": "b",
     "int16": "h",
+    "uint16": "H",
     "int32": "i",
     "int64": "q",
     "float64": "d",
@@ -61,14 +62,20 @@ def wire(
     since: int = 0,
     before: int = _NEVER,
     null_since: int = _NEVER,
-    kw_only: bool = False,
+    after: str = "",
 ) -> Any:
     """A field; `kind` is a name of the table or a dataclass, or for an array a list of one. Bytes
-    are in no repr: records and secrets travel in them."""
-    metadata = {"kind": kind, "versions": range(since, before), "null_since": null_since}
+    are in no repr: records and secrets travel in them. `after` names the field that it follows on
+    the wire, if that is not the one before it in the class."""
+    metadata = {
+        "kind": kind,
+        "versions": range(since, before),
+        "null_since": null_since,
+        "after": after,
+    }
     if isinstance(default, type):
         return field(default_factory=default, metadata=metadata)
-    return field(default=default, repr=kind != "bytes", metadata=metadata, kw_only=kw_only)
+    return field(default=default, repr=kind != "bytes", metadata=metadata)
 
 
 def encode(message: Message, version: int, header: bytes = b"") -> bytes:
@@ -151,9 +158,13 @@ _Codec = tuple[Callable[[Reader], Any], Callable[[_Put, Any], None]]
 
 @cache
 def _structure(kind: type, version: int, flexible: bool) -> _Codec:
+    in_order = [each for each in fields(kind) if not each.metadata["after"]]
+    for each in fields(kind):
+        if after := each.metadata["after"]:
+            in_order.insert([other.name for other in in_order].index(after) + 1, each)
     steps = [
         (each.name, *_codec(spec["kind"], version, flexible, version >= spec["null_since"]))
-        for each in fields(kind)
+        for each in in_order
         if version in (spec := each.metadata)["versions"]
     ]
 

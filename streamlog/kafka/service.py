@@ -20,6 +20,7 @@ from streamlog.kafka.connection import SERVICE, Connection, Shared
 from streamlog.kafka.groups.apis import apis as group_apis
 from streamlog.kafka.handshake import Handshake
 from streamlog.kafka.records.apis import apis as record_apis
+from streamlog.kafka.share.administration import ShareGroups
 from streamlog.kafka.share.apis import apis as share_apis
 from streamlog.model.access.rules import KAFKA_RULES
 from streamlog.model.errors import StreamlogError
@@ -46,11 +47,12 @@ class KafkaService:
     ) -> None:
         """`counted`: of the node's gate."""
         self._access, self._counted = access, counted
+        share_groups = ShareGroups(parts)
         self._apis = [
             *record_apis(parts),
-            *group_apis(parts),
-            *share_apis(parts),
-            *admin_apis(parts),
+            *group_apis(parts, share_groups),
+            *share_apis(parts, share_groups),
+            *admin_apis(parts, access),
         ]
         self._refused = parts.counters.refuse
         for api in self._apis:

@@ -35,6 +35,8 @@ class Queues:
         self._calls = LeaderCalls(
             node_id, view, host, broker.partitions, ports.network, log_failure
         )
+        self.calls = self._calls
+        """Kafka's listener also calls the leaders of partitions through it."""
         logs = Logs(self._calls, cluster, broker, clock, ports.worker)
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, logs, ports.random

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.kafka.oracle.brokers import LiveKafka, SimulatedNode
-from tests.kafka.oracle.conversation import REQUESTS
+from tests.kafka.oracle.conversation import versions_of
 from tests.kafka.oracle.differences import unexplained
 from tests.kafka.oracle.recording import CONVERSATIONS, answers_of, disagreements, record, recorded
 
@@ -22,7 +22,7 @@ def test_kafka_answers_as_recorded(kafka_broker, name):
 @pytest.mark.parametrize("name", CONVERSATIONS)
 def test_we_answer_as_kafka_in_the_versions_between(kafka_broker, name):
     apis = {step.split()[0] for step in recorded(name)}
-    versions = sorted({version for api in apis for version in REQUESTS[api].VERSIONS[1:-1]})
+    versions = sorted({version for api in apis for version in versions_of(api)[1:-1]})
     with LiveKafka(kafka_broker) as kafka, SimulatedNode() as node:
         both = answers_of(kafka, name, versions), answers_of(node, name, versions)
     lines = unexplained(disagreements(*both, name))

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import subprocess
 
 import pytest
 
@@ -18,14 +19,18 @@ CLASSES = {
     "configs": "kafka.admin.ConfigCommand",
     "console-consumer": "consumer.ConsoleConsumer",
     "console-producer": "ConsoleProducer",
+    "console-share-consumer": "consumer.ConsoleShareConsumer",
     "consumer-groups": "consumer.group.ConsumerGroupCommand",
     "consumer-perf-test": "ConsumerPerformance",
     "delete-records": "DeleteRecordsCommand",
     "get-offsets": "GetOffsetShell",
     "groups": "GroupsCommand",
+    "leader-election": "LeaderElectionCommand",
     "log-dirs": "LogDirsCommand",
+    "metadata-quorum": "MetadataQuorumCommand",
     "producer-perf-test": "ProducerPerformance",
     "reassign-partitions": "reassign.ReassignPartitionsCommand",
+    "share-groups": "consumer.group.ShareGroupCommand",
     "topics": "TopicCommand",
 }
 
@@ -38,7 +43,8 @@ def kafka(kafka_tool, request):
         tool, *words = line.split()
         address = (at or request.getfixturevalue("cluster")).kafka_bootstrap
         key = "bootstrap.servers" if "--producer-props" in words else "--bootstrap-server"
-        output = kafka_tool(CLASSES[tool], *words, f"{key}={address}", **options)
+        words.insert(0 if tool == "metadata-quorum" else len(words), f"{key}={address}")
+        output = kafka_tool(CLASSES[tool], *words, **options)
         for pattern in patterns:
             assert re.search(pattern, output, re.MULTILINE), output
         return output
@@ -85,6 +91,39 @@ def test_nodes_and_replicas(kafka, tmp_path):
     until(lambda: "No partition" in kafka("reassign-partitions --list"), "it has moved")
     kafka(f"{move} --verify", "tools-b-0 is completed", "Clearing topic-level throttles")
     kafka("log-dirs --describe --broker-list 3 --topic-list tools-b", '"partition":"tools-b-0"')
+
+
+def test_elections_and_the_quorum(kafka):
+    kafka("topics --create --topic tools-e --replica-assignment 2:1", "Created")
+    elect = "leader-election --election-type preferred"
+    kafka(f"{elect} --topic tools-e --partition 0", "Valid replica already elected|Successfully")
+    kafka(f"{elect} --topic tools-e --partition 5", "UnknownTopicOrPartition", code=1)
+    kafka("topics --describe --topic tools-e --partition-size-limit-per-response 1", r"Leader: 2\t")
+    kafka("metadata-quorum describe --status", r"^LeaderId: +[123]$", r"^MaxFollowerLag: +0$")
+    kafka("metadata-quorum describe --replication", r"\tLeader", r"\tFollower")
+
+
+def test_share_groups(kafka, java, cluster):
+    name = "tools-shared"
+    group = f"share-groups --group {name}"
+    kafka(f"topics --create --topic {name} --partitions 2", "Created")
+    read = ["--topic", name, "--group", name, "--bootstrap-server", cluster.kafka_bootstrap]
+    command = [*java, f"org.apache.kafka.tools.{CLASSES['console-share-consumer']}", *read]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as member:
+        try:
+            until(lambda: name in kafka("share-groups --list --state stable"), "it has joined")
+            kafka(f"{group} --describe --members", f"console-share-consumer +2 +{name}:0,1")
+            kafka(f"{group} --describe --state", "Stable +1")
+            kafka(f"{group} --delete", "is not EMPTY")
+        finally:
+            member.terminate()
+    until(lambda: "Empty" in kafka(f"{group} --describe --state"), "it has left")
+    kafka(f"{group} --describe", rf"{name} +{name} +1 +\d+")
+    kafka("groups --list --share", f"^{name} +Share +share")
+    assert name not in kafka("consumer-groups --list")
+    kafka(f"{group} --delete-offsets --topic {name}", f"{name} +Successful")
+    kafka(f"{group} --delete", "was successful")
+    assert name not in kafka("share-groups --list")
 
 
 def test_records_and_offsets(kafka, tmp_path):

@@ -2,7 +2,18 @@
 
 from functools import partial
 
-from streamlog.kafka.admin import acls, configs, metadata, replicas, topics, users
+from streamlog.access.access import Access
+from streamlog.kafka.admin import (
+    acls,
+    configs,
+    elections,
+    metadata,
+    quorum,
+    replicas,
+    topic_partitions,
+    topics,
+    users,
+)
 from streamlog.kafka.admin.entries import as_a_whole
 from streamlog.kafka.api import AnyApi, Api, Parts
 from streamlog.kafka.messages.alter_configs import AlterConfigsRequest
@@ -35,10 +46,13 @@ from streamlog.kafka.messages.describe_configs import (
 from streamlog.kafka.messages.describe_log_dirs import (
     DescribeLogDirsRequest,
 )
+from streamlog.kafka.messages.describe_quorum import DescribeQuorumRequest, DescribeQuorumResponse
+from streamlog.kafka.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 from streamlog.kafka.messages.describe_user_scram_credentials import (
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 )
+from streamlog.kafka.messages.elect_leaders import ElectLeadersRequest
 from streamlog.kafka.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
@@ -50,12 +64,23 @@ from streamlog.kafka.messages.metadata import MetadataRequest
 from streamlog.model.log_limit import LogLimit
 
 
-def apis(parts: Parts) -> list[AnyApi]:
+def apis(parts: Parts, access: Access) -> list[AnyApi]:
     """Of one node."""
     log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
     return [
         Api(MetadataRequest, partial(metadata.metadata, parts, log_limit)),
         Api(DescribeClusterRequest, partial(metadata.describe_cluster, parts)),
+        Api(
+            DescribeTopicPartitionsRequest,
+            partial(topic_partitions.describe_topic_partitions, parts),
+            topic_partitions.refused,
+        ),
+        Api(
+            DescribeQuorumRequest,
+            partial(quorum.describe_quorum, parts),
+            as_a_whole(DescribeQuorumResponse),
+        ),
+        Api(ElectLeadersRequest, elections.Elections(parts, access).elect, elections.refused),
         Api(CreateTopicsRequest, partial(topics.create_topics, parts)),
         Api(CreatePartitionsRequest, partial(topics.create_partitions, parts)),
         Api(DeleteTopicsRequest, partial(topics.delete_topics, parts)),

@@ -38,6 +38,7 @@ _LONG: Final = 5
 _TYPES: Final = {
     1: (".enable", ".disable", "preallocate"),  # Boolean.
     2: (".type", ".rack", ".version"),  # String.
+    3: (".level", "insync.replicas", "segment.bytes", "message.bytes", "index.bytes"),  # Int.
     6: (".ratio",),  # Double.
     7: (".policy", ".throttled.replicas"),  # List.
 }

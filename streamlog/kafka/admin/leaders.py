@@ -19,7 +19,7 @@ ELECTION_WAIT_MS: Final = 1_000
 """How long a request that only describes topics waits for their elections."""
 ENTRIES_AT_ONCE: Final = 500
 """After this many topics and partitions, the event loop does other work first."""
-_POLL_S: Final = 0.01
+POLL_S: Final = 0.01
 
 
 async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float) -> None:
@@ -33,7 +33,7 @@ async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float)
                 while not known_leader(host, node_id, partition.group_id, live):
                     if not _can_elect(parts, partition):
                         break
-                    await asyncio.sleep(_POLL_S)
+                    await asyncio.sleep(POLL_S)
                     live = host.live_nodes()
                 if count % ENTRIES_AT_ONCE == 0:
                     await asyncio.sleep(0)

@@ -110,12 +110,19 @@ async def metadata(
     found = await _Lookup(parts, log_limit, request).topics()
     topics = (each for each in found if isinstance(each, Topic))
     await await_elections(parts, topics, ELECTION_WAIT_MS)
-    view, call, describer = parts.cluster.view, request.call, Describer(parts, request)
+    view, call, describer = (
+        parts.cluster.view,
+        request.call,
+        Describer(parts, request.call.listener),
+    )
     answer = MetadataResponse(
         brokers=[MetadataResponseBroker(*each) for each in describer.brokers],
         cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.now.node_id,
-        topics=[await describer.topic(each) if isinstance(each, Topic) else each for each in found],
+        topics=[
+            await describer.topic(each, request) if isinstance(each, Topic) else each
+            for each in found
+        ],
     )
     if request.body.include_cluster_authorized_operations:
         allowed = authorized_operations(view, call, ResourceType.CLUSTER)
@@ -194,53 +201,62 @@ class _Lookup:
 
 
 class Describer:
-    """Describes topics with the leaders and live nodes that this node knows now."""
+    """Describes partitions with the leaders and live nodes that this node knows now."""
 
-    def __init__(self, parts: Parts, request: Request[MetadataRequest]) -> None:
-        self._parts, self._request = parts, request
-        self.brokers = brokers(parts, request.call.listener)
+    def __init__(self, parts: Parts, listener: str) -> None:
+        self._parts = parts
+        self.brokers = brokers(parts, listener)
         self._reachable = {node_id for node_id, *_ in self.brokers}
         self._live = parts.group_host.live_nodes()
         self._entries = 0
         self._encoded: dict[tuple[int, ...], bytes] = {}
 
-    async def topic(self, topic: Topic) -> MetadataResponseTopic:
-        """A topic that awaits its first leaders has an error, and no partitions."""
-        parts, view = self._parts, self._parts.cluster.view
-        host, node_id = parts.group_host, parts.settings.now.node_id
-        encoded: list[Any] = []
-        leaderless = []
+    async def leaders(self, topic: Topic) -> tuple[ErrorCode, list[tuple[Partition, int]]]:
+        """Return the topic's error code, and each partition with its leader or -1.
+
+        A topic that awaits its first leaders has an error and no partitions.
+        """
+        host, node_id = self._parts.group_host, self._parts.settings.now.node_id
+        leaders, leaderless = [], []
         for partition in topic.partitions:
             await self._count_entry()
             leader = known_leader(host, node_id, partition.group_id, self._live)
             if leader is None:
                 leaderless.append(partition)
             leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
-            encoded.append(self._encoded_partition(partition, leader_id))
+            leaders.append((partition, leader_id))
+        if is_starting(self._parts, topic, leaderless):
+            return ErrorCode.LEADER_NOT_AVAILABLE, []
+        return ErrorCode.NONE, leaders
+
+    async def topic(self, topic: Topic, request: Request[MetadataRequest]) -> MetadataResponseTopic:
+        """Return the topic's part of a Metadata answer."""
+        view, (error_code, leaders) = self._parts.cluster.view, await self.leaders(topic)
+        encoded: list[Any] = []
+        for partition, leader_id in leaders:
+            await self._count_entry()
+            encoded.append(self._encoded_partition(partition, leader_id, request.version))
+        uuid = uuid_of(view, topic.topic_id)
         answer = MetadataResponseTopic(
-            name=topic.name,
-            topic_id=uuid_of(view, topic.topic_id),
-            is_internal=is_internal(topic.name),
-            partitions=encoded,
+            error_code, topic.name, uuid, is_internal(topic.name), encoded
         )
-        if is_starting(parts, topic, leaderless):
-            answer.error_code, answer.partitions = ErrorCode.LEADER_NOT_AVAILABLE, []
-        if self._request.body.include_topic_authorized_operations:
+        if request.body.include_topic_authorized_operations:
             answer.topic_authorized_operations = authorized_operations(
-                view, self._request.call, ResourceType.TOPIC, topic.name
+                view, request.call, ResourceType.TOPIC, topic.name
             )
         return answer
 
-    def _encoded_partition(self, partition: Partition, leader_id: int) -> bytes:
+    def _encoded_partition(self, partition: Partition, leader_id: int, version: int) -> bytes:
         """Partitions with the same leader and nodes differ only in their number."""
         nodes = [each.node_id for each in partition.replicas]
         alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
         if (data := self._encoded.get(alike)) is None:
-            item = self._partition(partition, leader_id)
-            data = self._encoded[alike] = encode_item(item, MetadataResponse, self._request.version)
+            item = self.partition(partition, leader_id)
+            data = self._encoded[alike] = encode_item(item, MetadataResponse, version)
         return data[:2] + partition.number.to_bytes(4) + data[6:]
 
-    def _partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
+    def partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
+        """Replicas on live nodes count as in sync, unless they are still being added."""
         nodes, adding = all_nodes(partition), adding_nodes(partition)
         in_sync = self._live.difference(adding) | {leader_id} if adding else self._live
         return MetadataResponsePartition(

@@ -27,15 +27,18 @@ from streamlog.kafka.messages.describe_groups import (
     DescribeGroupsResponse,
 )
 from streamlog.kafka.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
+from streamlog.kafka.share.administration import ShareGroups
 from streamlog.model.access.entries import ResourceType
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import group_service_pb2 as pb
 
 NOT_FOUND_SINCE: Final = 6
 """Older versions of DescribeGroups describe an unknown group as dead, without an error."""
 
 
-async def list_groups(parts: Parts, request: Request[ListGroupsRequest]) -> ListGroupsResponse:
+async def list_groups(
+    parts: Parts, share_groups: ShareGroups, request: Request[ListGroupsRequest]
+) -> ListGroupsResponse:
     """Those that this node coordinates; clients ask every node."""
     states = {each.lower() for each in request.body.states_filter}
     types = {each.lower() for each in request.body.types_filter}
@@ -47,14 +50,15 @@ async def list_groups(parts: Parts, request: Request[ListGroupsRequest]) -> List
             groups = await coordinator.read(lambda state: state.groups)
         except (ReplicationError, StreamlogError):
             return ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-        listed += (
-            each
-            for each in map(_listed, groups.values())
-            if (not states or each.group_state.lower() in states)
-            and (not types or each.group_type in types)
-            and request.call.permit.allows(each.group_id)
-        )
-    return ListGroupsResponse(groups=listed)
+        listed += map(_listed, groups.values())
+    shown = [
+        each
+        for each in (*listed, *share_groups.listed(types))
+        if (not states or each.group_state.lower() in states)
+        and (not types or each.group_type in types)
+        and request.call.permit.allows(each.group_id)
+    ]
+    return ListGroupsResponse(groups=shown)
 
 
 def _listed(group: Group) -> ListedGroup:
@@ -118,14 +122,28 @@ def _described(group: Group) -> DescribedGroup:
     )
 
 
-async def delete(request: Request[DeleteGroupsRequest]) -> DeleteGroupsResponse:
-    """Each group once, with its offsets."""
+async def delete(
+    share_groups: ShareGroups, request: Request[DeleteGroupsRequest]
+) -> DeleteGroupsResponse:
+    """Delete each group once, with its offsets. If no consumer group has the name, a share group may."""
     results = [DeletableGroupResult(name) for name in dict.fromkeys(request.body.groups_names)]
     for result in results:
         await asyncio.sleep(0)
-        asked = pb.DeleteGroupRequest(group=result.group_id)
         try:
-            await request.native("DeleteGroup", asked, pb.DeleteGroupResponse)
+            await _delete(share_groups, request, result.group_id)
         except StreamlogError as error:
             result.error_code = code_of(error, coordinator=True)
     return DeleteGroupsResponse(results=results)
+
+
+async def _delete(
+    share_groups: ShareGroups, request: Request[DeleteGroupsRequest], name: str
+) -> None:
+    try:
+        await request.native(
+            "DeleteGroup", pb.DeleteGroupRequest(group=name), pb.DeleteGroupResponse
+        )
+    except StreamlogError as error:
+        if error.reason is not Reason.UNKNOWN_GROUP:
+            raise
+        await share_groups.delete(request, name)

@@ -26,10 +26,11 @@ from streamlog.kafka.messages.offset_commit import OffsetCommitRequest
 from streamlog.kafka.messages.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse
 from streamlog.kafka.messages.offset_fetch import OffsetFetchRequest
 from streamlog.kafka.messages.sync_group import SyncGroupRequest
+from streamlog.kafka.share.administration import ShareGroups
 from streamlog.model.errors import StreamlogError
 
 
-def apis(parts: Parts) -> list[AnyApi]:
+def apis(parts: Parts, share_groups: ShareGroups) -> list[AnyApi]:
     """Of one node."""
     consumers = ConsumerHeartbeats(parts)
     members = ClassicMembers(parts)
@@ -41,9 +42,9 @@ def apis(parts: Parts) -> list[AnyApi]:
         Api(SyncGroupRequest, members.sync, members.sync_refused),
         Api(HeartbeatRequest, members.heartbeat, _code_in(HeartbeatResponse)),
         Api(LeaveGroupRequest, members.leave, _code_in(LeaveGroupResponse)),
-        Api(ListGroupsRequest, partial(administration.list_groups, parts)),
+        Api(ListGroupsRequest, partial(administration.list_groups, parts, share_groups)),
         Api(DescribeGroupsRequest, partial(administration.describe, parts)),
-        Api(DeleteGroupsRequest, administration.delete),
+        Api(DeleteGroupsRequest, partial(administration.delete, share_groups)),
         Api(OffsetCommitRequest, partial(offsets.commit, parts), offsets.commit_refused),
         Api(OffsetFetchRequest, partial(offset_fetch.fetch, parts)),
         Api(OffsetDeleteRequest, partial(offsets.delete, parts), _code_in(OffsetDeleteResponse)),

@@ -35,12 +35,12 @@ class DescribeConfigsResourceResult:
     name: str = wire("string", "")
     value: str | None = wire("string", None, null_since=0)
     read_only: bool = wire("bool", False)
-    is_default: bool = wire("bool", False, before=1, kw_only=True)
     config_source: int = wire("int8", -1, since=1)
     is_sensitive: bool = wire("bool", False)
     synonyms: Sequence[DescribeConfigsSynonym] = wire([DescribeConfigsSynonym], (), since=1)
     config_type: int = wire("int8", 0, since=3)
     documentation: str | None = wire("string", None, since=3, null_since=3)
+    is_default: bool = wire("bool", False, before=1, after="read_only")
 
 
 @dataclass(slots=True)

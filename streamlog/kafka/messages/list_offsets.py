@@ -11,7 +11,7 @@ class ListOffsetsPartition:
     partition_index: int = wire("int32", 0)
     current_leader_epoch: int = wire("int32", -1, since=4)
     timestamp: int = wire("int64", 0)
-    max_num_offsets: int = wire("int32", 1, before=1, kw_only=True)
+    max_num_offsets: int = wire("int32", 1, before=1, after="timestamp")
 
 
 @dataclass(slots=True)
@@ -35,10 +35,10 @@ class ListOffsetsRequest(Message):
 class ListOffsetsPartitionResponse:
     partition_index: int = wire("int32", 0)
     error_code: int = wire("int16", 0)
-    old_style_offsets: Sequence[int] = wire(["int64"], (), before=1, kw_only=True)
     timestamp: int = wire("int64", -1, since=1)
     offset: int = wire("int64", -1, since=1)
     leader_epoch: int = wire("int32", -1, since=4)
+    old_style_offsets: Sequence[int] = wire(["int64"], (), before=1, after="error_code")
 
 
 @dataclass(slots=True)

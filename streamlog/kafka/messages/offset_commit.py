@@ -10,9 +10,9 @@ from streamlog.kafka.codec import Message, wire
 class OffsetCommitRequestPartition:
     partition_index: int = wire("int32", 0)
     committed_offset: int = wire("int64", 0)
-    commit_timestamp: int = wire("int64", -1, since=1, before=2, kw_only=True)
     committed_leader_epoch: int = wire("int32", -1, since=6)
     committed_metadata: str | None = wire("string", None, null_since=0)
+    commit_timestamp: int = wire("int64", -1, since=1, before=2, after="committed_offset")
 
 
 @dataclass(slots=True)

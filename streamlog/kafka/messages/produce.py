@@ -15,8 +15,8 @@ class PartitionProduceData:
 @dataclass(slots=True)
 class TopicProduceData:
     name: str = wire("string", "", before=13)
-    topic_id: bytes = wire("uuid", bytes(16), since=13, kw_only=True)
     partition_data: Sequence[PartitionProduceData] = wire([PartitionProduceData], ())
+    topic_id: bytes = wire("uuid", bytes(16), since=13, after="name")
 
 
 @dataclass(slots=True)
@@ -52,8 +52,8 @@ class PartitionProduceResponse:
 @dataclass(slots=True)
 class TopicProduceResponse:
     name: str = wire("string", "", before=13)
-    topic_id: bytes = wire("uuid", bytes(16), since=13, kw_only=True)
     partition_responses: Sequence[PartitionProduceResponse] = wire([PartitionProduceResponse], ())
+    topic_id: bytes = wire("uuid", bytes(16), since=13, after="name")
 
 
 @dataclass(slots=True)

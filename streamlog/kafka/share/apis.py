@@ -6,21 +6,31 @@ from functools import partial
 
 from streamlog.kafka.admin.entries import as_a_whole
 from streamlog.kafka.api import AnyApi, Api, Parts
+from streamlog.kafka.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
+from streamlog.kafka.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest
 from streamlog.kafka.messages.share_acknowledge import (
     ShareAcknowledgeRequest,
     ShareAcknowledgeResponse,
 )
 from streamlog.kafka.messages.share_fetch import ShareFetchRequest, ShareFetchResponse
+from streamlog.kafka.messages.share_group_describe import ShareGroupDescribeRequest
 from streamlog.kafka.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from streamlog.kafka.share.administration import (
+    ShareGroups,
+    offsets_not_deleted,
+)
 from streamlog.kafka.share.heartbeat import ShareHeartbeats
 from streamlog.kafka.share.sessions import acknowledge, fetch
 
 
-def apis(parts: Parts) -> list[AnyApi]:
+def apis(parts: Parts, groups: ShareGroups) -> list[AnyApi]:
     """Of one node."""
-    heartbeats = ShareHeartbeats(parts)
+    heartbeats = ShareHeartbeats(parts, groups.directory)
     return [
         Api(ShareGroupHeartbeatRequest, heartbeats.handle, heartbeats.refused),
+        Api(ShareGroupDescribeRequest, groups.describe),
+        Api(DescribeShareGroupOffsetsRequest, groups.describe_offsets),
+        Api(DeleteShareGroupOffsetsRequest, groups.delete_offsets, offsets_not_deleted),
         Api(ShareFetchRequest, partial(fetch, parts), as_a_whole(ShareFetchResponse)),
         Api(
             ShareAcknowledgeRequest,

@@ -1,6 +1,7 @@
 """ShareGroupHeartbeat: sees to the group's queue, and assigns each member all partitions of its topics.
 
-Members need no agreement, since the queue leases each record to one of them. So nothing is stored.
+Members need no agreement, since the queue leases each record to one of them. So nothing is stored,
+and the queue's coordinator is only told of the members so that tools can list them.
 """
 
 from __future__ import annotations
@@ -15,13 +16,15 @@ from streamlog.kafka.admin.entries import invalid
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import code_of
 from streamlog.kafka.groups.classic import printable
+from streamlog.kafka.messages.share_group_describe import Member
 from streamlog.kafka.messages.share_group_heartbeat import (
     Assignment,
     ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse,
     TopicPartitions,
 )
-from streamlog.kafka.share.state import Membership
+from streamlog.kafka.share.directory import ShareDirectory
+from streamlog.kafka.share.state import JOIN, LEAVE, Membership
 from streamlog.kafka.topic_ids import uuid_of
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
@@ -35,8 +38,6 @@ from streamlog.queues.core.definition import (
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import queue_service_pb2 as pb
 
-JOIN, LEAVE = 0, -1
-"""Member epochs."""
 INTERVAL_MS: Final = 5_000
 CHECK_MS: Final = 30_000
 """So often a member looks whether its queue was deleted or altered."""
@@ -52,8 +53,8 @@ Heartbeat = Request[ShareGroupHeartbeatRequest]
 class ShareHeartbeats:
     """Of one node."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    def __init__(self, parts: Parts, directory: ShareDirectory) -> None:
+        self._parts, self._directory = parts, directory
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
         self._defining = asyncio.Lock()
         """AlterQueue replaces all bindings; a group's heartbeats come to one node."""
@@ -68,6 +69,7 @@ class ShareHeartbeats:
         response = ShareGroupHeartbeatResponse(0, 0, None, body.member_id, body.member_epoch)
         if body.member_epoch == LEAVE:
             consumer.membership = None
+            await self._directory.report(body.group_id, Member(body.member_id, None, LEAVE))
             return response
         member = consumer.membership = _membership(body, consumer.membership)
         for name in member.topics:
@@ -85,6 +87,9 @@ class ShareHeartbeats:
                 [TopicPartitions(uuid_of(view, id_), range(n)) for id_, n in assigned.items()]
             )
         response.heartbeat_interval_ms = INTERVAL_MS
+        client = printable(request.call.client_id), printable(request.call.peer)
+        listed = Member(body.member_id, member.rack, response.member_epoch, *client, member.topics)
+        await self._directory.report(body.group_id, listed)
         return response
 
     def refused(self, request: Heartbeat, error: StreamlogError) -> ShareGroupHeartbeatResponse:
@@ -126,7 +131,8 @@ def _membership(body: ShareGroupHeartbeatRequest, known: Membership | None) -> M
         check_range("the number of topics", len(names), 0, BINDINGS_MAX)
         for name in names:
             check_topic_name(name)
-        return Membership(tuple(dict.fromkeys(names)))
+        rack = printable(body.rack_id) if body.rack_id else known.rack if known else None
+        return Membership(tuple(dict.fromkeys(names)), rack)
     if known is None:
         raise StreamlogError(Reason.UNKNOWN_MEMBER, "the member is new on this connection: join")
     return known

@@ -7,6 +7,8 @@ from math import inf
 
 OPEN, CLOSE = 0, -1
 """Epochs of a session."""
+JOIN, LEAVE = 0, -1
+"""Epochs of a member."""
 
 Partition = tuple[bytes, int]
 """A topic's id in Kafka's form, and a number."""
@@ -17,6 +19,7 @@ class Membership:
     """Of heartbeats."""
 
     topics: tuple[str, ...]
+    rack: str | None = None
     assigned: dict[int, int] | None = None
     """Numbers of partitions by topic id, as the member was told."""
     checked_at_ms: float = -inf

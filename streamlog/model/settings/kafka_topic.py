@@ -133,7 +133,7 @@ def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dic
 
     Raises StreamlogError(INVALID_CONFIG), with Kafka's name, for the first value that is refused.
     """
-    overrides = {}
+    overrides: dict[str, str] = {}
     for name in sorted(values, key=lambda name: name != _DIFFERENCE):
         declared, native = _parsed(name, values[name])
         overrides |= dict.fromkeys(keys_of(name), native)

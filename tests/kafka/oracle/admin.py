@@ -1,5 +1,7 @@
 """Conversations on the cluster, its topics and their settings."""
 
+from dataclasses import replace
+
 from tests.kafka.oracle.records import UNKNOWN_ID, filled
 
 TOPIC, BROKER = 2, 4
@@ -36,6 +38,8 @@ def cluster(c):
     for what, move in (moves | {"cancel": (0, None), "unknown partition": (7, [1])}).items():
         c.ask(f"AlterPartitionReassignments: {what}", topics=[("~t", [move])])
     c.ask("AlterPartitionReassignments: unknown topic", topics=[("~none", [(0, [1])])])
+    same = {"since": 1, "allow_replication_factor_change": False}
+    c.ask("AlterPartitionReassignments: as many", topics=[("~t", [(0, [1])])], **same)
     c.ask("DescribeClientQuotas: of a user", components=[("user", 0, "~ann")])
     c.ask("DescribeClientQuotas: unknown kind", components=[("colour", 0, "red")])
 
@@ -77,6 +81,33 @@ def topics(c):
     metadata(c, "Metadata: deleted", "~t", "~u")
 
 
+def leaders(c):
+    def page(what, *names, **given):
+        c.ask(f"DescribeTopicPartitions: {what}", topics=[(name,) for name in names], **given)
+
+    c.topic()
+    c.topic("~u", 3)
+    page("good and bad names", "~u", "~t", "~t", "~none", "~a b")
+    page("all", keep="~")
+    page("ends within a topic", "~t", "~u", response_partition_limit=3)
+    page("ends with a topic", "~t", "~u", response_partition_limit=2)
+    page("goes on", "~t", "~u", cursor=("~u", 1))
+    page("a cursor in another topic", "~t", cursor=("~u", 0))
+    page("a negative cursor", "~t", cursor=("~t", -1))
+    named = [("~t", [0, 7]), ("~none", [0])]
+    c.ask("ElectLeaders: preferred", topic_partitions=named)
+    c.ask("ElectLeaders: unclean", since=1, election_type=1, topic_partitions=named)
+    c.ask("ElectLeaders: all", topic_partitions=None, keep="~")
+    c.ask("DescribeQuorum: of another topic", topics=[("~t", [(0,)])])
+    answer = c.ask("DescribeQuorum: of the metadata", topics=[("__cluster_metadata", [(0,)])])
+    (quorum,) = answer.topics[0].partitions
+    for voter in quorum.current_voters:
+        voter.log_end_offset = voter.log_end_offset >= quorum.high_watermark > 0
+    quorum.high_watermark = quorum.leader_epoch = 0
+    for node in answer.nodes:
+        node.listeners = [replace(each, name="") for each in node.listeners]
+
+
 def configs(c):
     def describe(what, *names, resource=(TOPIC, "~t"), **given):
         names = names or ("retention.ms", "retention.bytes")
@@ -109,6 +140,11 @@ def configs(c):
     alter("unknown setting", ("colour", "red"), api="AlterConfigs")
     alter("unknown topic", topic="~none", api="AlterConfigs")
     describe("replaced")
+    tuning = {"compression.type": "lz4", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.1"}
+    tuning |= {"cleanup.policy": "delete", "min.insync.replicas": "1", "preallocate": "true"}
+    alter("tuning", *((name, SET, value) for name, value in tuning.items()))
+    describe("tuning", *tuning, "delete.retention.ms")
+    alter("bad tuning", ("min.cleanable.dirty.ratio", SET, "2"))
 
 
-CONVERSATIONS = [cluster, topics, configs]
+CONVERSATIONS = [cluster, topics, leaders, configs]

@@ -18,20 +18,36 @@ CHOSEN = {
     *("cluster_id", "topic_id", "producer_id", "member_id", "leader", "auth_bytes"),
     *("host", "port", "client_host", "log_dir", "partition_size", "total_bytes", "usable_bytes"),
     *("log_append_time_ms", "heartbeat_interval_ms"),
+    *("replica_directory_id", "last_fetch_timestamp", "last_caught_up_timestamp"),
     *("member_epoch", "group_epoch", "assignment_epoch"),
 }
 """By the broker: compared by the name that a conversation gave the value, else as "some"."""
 OFFSETS = {
     *("base_offset", "offset", "log_start_offset"),
-    *("first_offset", "last_offset"),
+    *("first_offset", "last_offset", "start_offset"),
     *("high_watermark", "last_stable_offset", "low_watermark"),
 }
 KEYS = (
     *("name", "topic", "topic_name", "topic_id", "partition_index", "index", "group_id", "key"),
     *("member_id", "group_instance_id", "resource_name", "user", "mechanism", "api_key"),
-    "operation",
+    *("operation", "partition_id"),
 )
 """The first of these that an element has stands for its place: Kafka keeps no order."""
+_OLDEST_COMPARED = {
+    "Produce": 3,
+    "Fetch": 4,
+    "OffsetCommit": 2,
+    "CreateTopics": 2,
+    "SaslHandshake": 1,
+    **dict.fromkeys(("ListOffsets", "OffsetFetch", "DeleteTopics", "DescribeConfigs"), 1),
+    **dict.fromkeys(("DescribeAcls", "CreateAcls", "DeleteAcls", "DescribeLogDirs"), 1),
+}
+"""Kafka 4 has dropped older versions, and SaslHandshake 0 is followed by frames without headers."""
+
+
+def versions_of(api):
+    """Those that are compared."""
+    return range(_OLDEST_COMPARED.get(api, REQUESTS[api].VERSIONS[0]), REQUESTS[api].VERSIONS.stop)
 
 
 class Conversation:
@@ -57,8 +73,8 @@ class Conversation:
     def send(self, step, connection=None, /, *, since=0, keep=None, **given):
         """Gives the function that waits for the answer. `since`: the first version that can say
         this. `keep`: of the answer's lists only elements that contain this text are compared."""
-        kind = REQUESTS[step.partition(":")[0]]
-        version = min(max(self.version, since, kind.VERSIONS[0]), kind.VERSIONS[-1])
+        kind = REQUESTS[api := step.partition(":")[0]]
+        version = min(max(self.version, since, versions_of(api)[0]), kind.VERSIONS[-1])
         connection = connection or self.broker.connect()
         connection.send(self._built(kind, given), version)
 

@@ -5,7 +5,10 @@ import re
 
 DIFFERENCES = {
     "an election takes an offset": ["the first record/.*/base_offset: - -> 1"],
-    "no leader epochs are told": ["/leader_epoch: 0 -> -"],
+    "no leader epochs are told": [
+        "/leader_epoch: 0 -> -",
+        "ShareGroupOffsets .*/leader_epoch: - -> -1",
+    ],
     "records are deleted by whole batches": ["within a batch/.*/low_watermark: 3 -> 2"],
     "a producer's epoch must begin with sequence 0": ["not from 0/.* -> UNKNOWN_PRODUCER_ID"],
     "a repeated batch is answered as the first time": ["repeated/.*/log_append_time_ms: some -> -"],
@@ -14,13 +17,16 @@ DIFFERENCES = {
     "moves of replicas are not cancelled": ["cancel/.* -> INVALID_REPLICA_ASSIGNMENT"],
     "only users have quotas": ["DescribeClientQuotas .*unknown kind/.*UNSUPPORTED_VERSION -> -"],
     "a disk's size and a member's rack are not known": ["/total_bytes: some -> -", "near -> -"],
+    "every voter has a directory id": ["/replica_directory_id: - -> some"],
     "a bad name is refused as a bad name": [
         "DeleteTopics .*/~a b/.* -> INVALID_TOPIC_EXCEPTION",
         "ConsumerGroupHeartbeat .*no name/.* -> INVALID_GROUP_ID",
     ],
     "what was not done is told without details": [
-        "(no records|too few records|last offset|control batch|future|no sequence)/.*start_offset: 0 -> -",
+        "(no records|too few records|last offset|control batch|future|no sequence|without a name)/.*start_offset: 0 -> -",
         "future/.*/record_errors: .* -> -",
+        "DescribeTopicPartitions .*/(~a b|~none)/topic_authorized_operations: 3576 -> -",
+        "ElectLeaders .*all/replica_election_results: .* -> -",
         "only checked/.*/topic_id: some -> -",
         "rights/.*: cluster/(entries|responses|results): .* -> -",
     ],
@@ -48,6 +54,7 @@ DIFFERENCES = {
     ],
     "DescribeGroups knows all kinds of groups, and assignments of stable ones": [
         "consumer_group/DescribeGroups .*/(group_state|protocol_.*|members): (Dead|-) -> .*",
+        "consumer_group/DescribeGroups .*/error_code: GROUP_ID_NOT_FOUND -> -",
         "rebalancing/.*/member_assignment: all -> -",
     ],
     "there are fewer operations; DESCRIBE includes settings, a login gives a producer id": [

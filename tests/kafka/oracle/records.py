@@ -6,14 +6,18 @@ KEPT = [("retention.ms", "-1")]
 UNKNOWN_ID = b"?" * 16
 
 
+def id_of(c, topic):
+    return next((value for value, name in c.names.items() if name == topic), UNKNOWN_ID)
+
+
 def produce(c, step, records, topic="~t", partition=0, **given):
-    data = [{"name": topic, "partition_data": [(partition, records)]}]
+    data = [{"name": topic, "topic_id": id_of(c, topic), "partition_data": [(partition, records)]}]
     answer = c.ask(step, **{"acks": -1, "timeout_ms": 60_000, "topic_data": data} | given)
     return answer and answer.responses[0].partition_responses[0]
 
 
 def fetch(c, step, offset, topic="~t", partitions=(0,), limit=1 << 20, **given):
-    topic_id = next((value for value, name in c.names.items() if name == topic), UNKNOWN_ID)
+    topic_id = id_of(c, topic)
     place = {"fetch_offset": offset + c.first_offset, "partition_max_bytes": limit}
     wanted = [{"partition": each, **place} for each in partitions]
     c.ask(step, topics=[{"topic": topic, "topic_id": topic_id, "partitions": wanted}], **given)
@@ -63,6 +67,15 @@ def producing(c):
         "far in the future": batch([Event(timestamp_ms=10 * BASE_MS)]),
     }.items():
         produce(c, f"Produce: {what}", records)
+    odd = (
+        ("", b""),
+        ("n" * 300, None),
+        (b"\xff", b""),
+        *[("many", b"")] * 200,
+        *[("", None)] * 100,
+    )
+    produce(c, "Produce: odd headers", batch([Event(headers=odd)], "gzip"))
+    produce(c, "Produce: a header without a name", batch([Event(headers=((None, b""),))]))
     c.topic("~stamped", 1, [("message.timestamp.type", "LogAppendTime")])
     produce(c, "Produce: time of the append", batch(), "~stamped")
 
@@ -112,6 +125,8 @@ def offsets(c):
     for what, time in {"end": -1, "start": -2, "time": BASE_MS + 35, "late": BASE_MS + 91}.items():
         list_offsets(c, f"ListOffsets: {what}", time, partitions=[0, 1, 2])
     list_offsets(c, "ListOffsets: newest", -3, partitions=[0, 1], since=7)
+    list_offsets(c, "ListOffsets: local start", -4, since=8)
+    list_offsets(c, "ListOffsets: tiered end", -5, since=9)
     list_offsets(c, "ListOffsets: committed end", -1, since=2, isolation_level=1)
     list_offsets(c, "ListOffsets: unknown kind", -9)
     list_offsets(c, "ListOffsets: unknown topic", -1, "~none")

@@ -28,6 +28,13 @@ def acknowledge(c, what, topic, epoch, *batches):
     c.ask(f"ShareAcknowledge: {what}", share_session_epoch=epoch, topics=topics, **MEMBER)
 
 
+def describe_offsets(c, what, *wanted):
+    """Kafka stores a start offset some time after it has moved, so only its presence is compared."""
+    answer = c.ask(f"DescribeShareGroupOffsets: {what}", groups=wanted)
+    for each in (p for group in answer.groups for topic in group.topics for p in topic.partitions):
+        each.start_offset = min(each.start_offset, c.first_offset)
+
+
 def share_group(c):
     groups.coordinated(c)
     topic = c.topic("~s", 1, records.KEPT)
@@ -59,7 +66,19 @@ def share_group(c):
     fetch(c, "ShareFetch: released", topic, 6, (3, 3, [ACCEPT]))
     acknowledge(c, "closing", topic, -1, (1, 1, [ACCEPT]))
     acknowledge(c, "closed", topic, 7)
+    c.ask("ShareGroupDescribe: with a member", group_ids=["~g", "~none"])
+    c.ask("ListGroups: share groups", since=5, types_filter=["Share"], keep="~")
+    c.ask("ListGroups: with a share group", keep="~g")
+    describe_offsets(c, "all", ("~g", None), ("~none", None))
+    describe_offsets(c, "named", ("~g", [("~s", [0]), ("~none", [0])]))
+    c.ask("DeleteShareGroupOffsets: with a member", group_id="~g", topics=[("~s",)])
+    c.ask("DeleteGroups: with a member", groups_names=["~g"])
     beat(c, "ShareGroupHeartbeat: leaves", -1)
+    c.ask("ShareGroupDescribe: empty", group_ids=["~g"])
+    c.ask("DeleteShareGroupOffsets: unknown group", group_id="~none", topics=[("~s",)])
+    c.ask("DeleteShareGroupOffsets: empty", group_id="~g", topics=[("~s",), ("~none",)])
+    c.ask("DeleteGroups: empty", groups_names=["~g"])
+    c.ask("ShareGroupDescribe: deleted", group_ids=["~g"])
 
 
 CONVERSATIONS = [share_group]

@@ -36,6 +36,7 @@ def test_both_agree_on_sound_and_on_damaged_records(events):
 
 
 def test_header_names_are_converted_only_if_they_are_utf8():
+    assert compiled.codec is not None
     edges = (0x00, 0x7F, 0x80, 0x8F, 0x90, 0x9F, 0xA0, 0xBF, 0xC0)
     for first, second, rest in product(
         range(0x7F, 0x100), edges, (b"", b"\x80", b"\xbf\xbf", b"a")

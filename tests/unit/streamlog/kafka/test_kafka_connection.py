@@ -247,7 +247,7 @@ def test_a_request_is_under_its_rule_and_those_of_its_native_calls(make, monkeyp
         return HeartbeatResponse()
 
     api = Api(HeartbeatRequest, create, lambda _, error: HeartbeatResponse(0, code_of(error)))
-    monkeypatch.setattr(service, "group_apis", lambda _: [api])
+    monkeypatch.setattr(service, "group_apis", lambda *_: [api])
     world = make()
     client = world.kafka(token=world.user("ann", "READ group g", "CREATE topic t"))
     for group, topic, code in (

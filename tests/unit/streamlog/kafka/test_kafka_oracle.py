@@ -1,7 +1,7 @@
 """A node answers as a real Kafka did. tests/kafka/README.md says how to record that again."""
 
 from tests.kafka.oracle.brokers import SimulatedNode
-from tests.kafka.oracle.conversation import REQUESTS
+from tests.kafka.oracle.conversation import REQUESTS, versions_of
 from tests.kafka.oracle.differences import outdated, unexplained
 from tests.kafka.oracle.recording import CONVERSATIONS, answers_of, disagreements, recorded
 
@@ -17,5 +17,5 @@ def test_answers_are_kafkas_but_for_the_named_differences():
 
 def test_every_api_is_recorded_in_its_oldest_and_newest_version():
     asked = {step.partition(":")[0] for name in CONVERSATIONS for step in recorded(name)}
-    served = {f"{api} v{kind.VERSIONS[at]}" for api, kind in REQUESTS.items() for at in (0, -1)}
+    served = {f"{api} v{versions_of(api)[at]}" for api in REQUESTS for at in (0, -1)}
     assert served - asked == set()

@@ -29,6 +29,7 @@ NEWEST = """
     CreateAcls 3 DeleteAcls 3 DescribeConfigs 4 AlterConfigs 2 DescribeLogDirs 4 SaslAuthenticate 2
     CreatePartitions 3 DeleteGroups 2 IncrementalAlterConfigs 1 AlterPartitionReassignments 1
     DescribeClientQuotas 1 DescribeCluster 2 ConsumerGroupHeartbeat 1 ConsumerGroupDescribe 1
+    ElectLeaders 2 DescribeQuorum 2 DescribeTopicPartitions 0
 """.split()  # noqa: SIM905
 """The newest version in Kafka 4.1. Kafka 3.9 serves these APIs from version 0."""
 REQUESTS = {each.KEY: each for each in message_classes("Request")}

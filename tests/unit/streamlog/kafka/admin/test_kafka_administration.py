@@ -26,16 +26,29 @@ from streamlog.kafka.messages.describe_client_quotas import (
 )
 from streamlog.kafka.messages.describe_cluster import DescribeClusterRequest
 from streamlog.kafka.messages.describe_log_dirs import DescribeLogDirsRequest
+from streamlog.kafka.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    TopicRequest,
+)
 from streamlog.kafka.messages.describe_user_scram_credentials import (
     DescribeUserScramCredentialsRequest,
 )
+from streamlog.kafka.messages.elect_leaders import ElectLeadersRequest
 from streamlog.kafka.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
 from streamlog.kafka.messages.metadata import MetadataRequest
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Operation, Quota
 from streamlog.model.cluster_version import KAFKA
 from tests.fakes.closed_world import acl, salted
-from tests.fakes.kafka_administration import altering, asking, creating, describing, errors, growing
+from tests.fakes.kafka_administration import (
+    QUORUM,
+    altering,
+    asking,
+    creating,
+    describing,
+    errors,
+    growing,
+)
 from tests.fakes.kafka_world import PORT, ClosedKafkaWorld
 
 
@@ -116,6 +129,9 @@ RIGHTS = [
     ("DESCRIBE cluster", DescribeUserScramCredentialsRequest()),
     ("ALTER cluster", password()),
     ("DESCRIBE cluster", DescribeClientQuotasRequest()),
+    ("DESCRIBE topic t", DescribeTopicPartitionsRequest([TopicRequest("t")])),
+    ("DESCRIBE cluster", QUORUM),
+    ("ALTER cluster", ElectLeadersRequest(topic_partitions=None)),
     ("DELETE topic t", deleting("t")),
 ]
 

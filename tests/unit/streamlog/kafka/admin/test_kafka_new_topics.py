@@ -5,6 +5,10 @@ import logging
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.kafka.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    TopicRequest,
+)
 from streamlog.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tests.fakes.kafka_administration import asking, creating, errors, growing
 from tests.fakes.kafka_world import KafkaWorld
@@ -43,6 +47,8 @@ def test_a_new_topic_whose_election_fails_has_an_error_of_its_own(world):
         answer = ask(asking("new"))
         assert errors(answer) == ["LEADER_NOT_AVAILABLE"]
         assert not answer.topics[0].partitions
+        paged = ask(DescribeTopicPartitionsRequest([TopicRequest("new")]))
+        assert errors(paged) == ["LEADER_NOT_AVAILABLE"]
 
 
 def test_a_failover_neither_hides_the_topic_nor_shows_it_without_a_leader(world):

@@ -15,9 +15,10 @@ from tests.fakes.kafka_world import KafkaWorld
 
 
 @pytest.fixture
-def world():
+def world(request):
+    usual = {"nodes": 3, "auto_create_topics": True, "default_partitions": 3}
     with silence():
-        world = KafkaWorld(nodes=3, auto_create_topics=True, default_partitions=3)
+        world = KafkaWorld(**getattr(request, "param", usual))
         yield world
         world.dispose()
 
@@ -62,19 +63,16 @@ def test_a_failover_neither_hides_the_topic_nor_shows_it_without_a_leader(world)
     assert 3 not in found
 
 
-def test_the_log_names_the_setting_that_would_create_a_topic(caplog):
-    world = KafkaWorld(nodes=1)
-    try:
-        ask = world.kafka().ask
-        with caplog.at_level(logging.WARNING):
-            ask(asking("unwanted", allow_auto_topic_creation=False))
-            ask(asking("__internal"))
-            for _ in range(3):
-                assert errors(ask(asking("orders.DLT"))) == ["UNKNOWN_TOPIC_OR_PARTITION"]
-            (line,) = [each for each in caplog.records if each.msg == "kafka_topic_not_created"]
-            assert line.topic == "orders.DLT"
-            assert "auto.create.topics" in line.hint
-            ask(MetadataRequest([MetadataRequestTopic(name=f"t{n}") for n in range(500)]))
-        assert sum(each.msg == "kafka_topic_not_created" for each in caplog.records) == 20
-    finally:
-        world.dispose()
+@pytest.mark.parametrize("world", [{"nodes": 1}], indirect=True)
+def test_the_log_names_the_setting_that_would_create_a_topic(world, caplog):
+    ask = world.kafka().ask
+    with caplog.at_level(logging.WARNING):
+        ask(asking("unwanted", allow_auto_topic_creation=False))
+        ask(asking("__internal"))
+        for _ in range(3):
+            assert errors(ask(asking("orders.DLT"))) == ["UNKNOWN_TOPIC_OR_PARTITION"]
+        (line,) = [each for each in caplog.records if each.msg == "kafka_topic_not_created"]
+        assert line.topic == "orders.DLT"
+        assert "auto.create.topics" in line.hint
+        ask(MetadataRequest([MetadataRequestTopic(name=f"t{n}") for n in range(500)]))
+    assert sum(each.msg == "kafka_topic_not_created" for each in caplog.records) == 20

@@ -55,8 +55,7 @@ class World(KafkaWorld, QueueWorld):
 def world(request):
     with silence():
         world = World(**getattr(request, "param", {}))
-        find = world.kafka(1, world.admin).ask  # Clients do this first.
-        while errors(find(FindCoordinatorRequest(coordinator_keys=["q"]))):
+        while errors(world.asked(FindCoordinatorRequest(coordinator_keys=["q"]))):  # As clients do.
             world.run(0.1)
         yield world
         world.dispose()

@@ -11,7 +11,7 @@ from typing import Final
 
 from streamlog.client import Binding, PermissionDenied
 from streamlog.model.settings.queue import QueueConfig
-from streamlog.sqs import attributes
+from streamlog.sqs import attributes, deduplication
 from streamlog.sqs.call import Action, Call, bad_tag_key, tag_labels
 from streamlog.sqs.errors import AwsError, invalid, missing, no_queue
 from streamlog.sqs.parameters import parse_json
@@ -164,6 +164,7 @@ async def _set_queue_attributes(call: Call) -> Result:
     queue = await call.queue()
     given = await _given(call, queue.name)
     labels, settings = _stored(given)
+    labels = {**labels, **await call.store.scope_labels(queue, given)}
     before_s = number(queue, _RETENTION)
     after_s = int(given.get(_RETENTION, before_s))
     if after_s > before_s:  # Whichever step fails, the topic keeps messages long enough.
@@ -174,12 +175,23 @@ async def _set_queue_attributes(call: Call) -> Result:
     return {}
 
 
+async def _not_due(call: Call, queue: Resource) -> int:
+    """Return about how many of the messages in a FIFO queue wait for the end of its delay."""
+    if not (queue.is_fifo and queue.delay_s and waiting(queue)):
+        return 0
+    try:
+        first = await call.store.offset(queue, now_ms() - queue.delay_s * 1_000)
+        return min(waiting(queue), await call.store.offset(queue) - first)
+    except PermissionDenied:  # The caller may describe the queue, but not its topic.
+        return 0
+
+
 async def _get_queue_attributes(call: Call) -> Result:
     queue, names = await call.queue(), call.parameters.texts("AttributeNames")
-    told = queue.description
+    told, early = queue.description, await _not_due(call, queue)
     found = {
         "QueueArn": call.arn(SQS, queue.name),
-        "ApproximateNumberOfMessages": str(waiting(queue)),
+        "ApproximateNumberOfMessages": str(waiting(queue) - early),
         "ApproximateNumberOfMessagesNotVisible": str(told.leased),
         "CreatedTimestamp": str(told.created_at_ms // 1_000),
         "LastModifiedTimestamp": str(
@@ -192,7 +204,7 @@ async def _get_queue_attributes(call: Call) -> Result:
             raise AwsError("InvalidAttributeName", f"Unknown Attribute {name:.300}.")
     if {"All", _DELAYED} & {*names}:
         try:
-            found[_DELAYED] = str(told.delayed + await call.store.delayed(queue))
+            found[_DELAYED] = str(told.delayed + early + await call.store.delayed(queue))
         except PermissionDenied:  # It takes READ on the topic, which a sender has not.
             if _DELAYED in names:
                 raise
@@ -231,8 +243,11 @@ async def _purge_queue(call: Call) -> Result:
     if abs(now_ms() - int(queue.description.labels.get("purged_ms", 0))) < PURGE_MS:
         why = f"Only one PurgeQueue operation on {queue.name} is allowed every 60 seconds."
         raise AwsError("PurgeQueueInProgress", why)
+    labels: Labels = {}
+    if queue.is_fifo:
+        labels = {**await call.store.stop_caching(queue), **deduplication.forget_ids()}
     await call.store.purge(queue)
-    await call.store.alter(queue, {"purged_ms": str(now_ms())})
+    await call.store.alter(queue, {**labels, "purged_ms": str(now_ms())})
     return {}
 
 

@@ -32,13 +32,15 @@ from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.queues import config_of, number
 from streamlog.sqs.resources import ACCOUNT, SQS, Resource, stored_name
-from streamlog.sqs.store import Store, now_ms, sequence_number
+from streamlog.sqs.store import CACHE_S, Store, now_ms, sequence_number
 
 EXPIRED_S: Final = 1.0
 """So long beyond its wait a receive goes on while it finds only expired messages."""
 SWEEP_MESSAGES: Final = 500
 SWEEP_LEASE_MS: Final = 10_000
 """Behind an expired message so many are looked at, and the others of them given back."""
+INSPECTION_LEASE_MS: Final = 10_000
+"""The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
 
 Received = tuple[Delivery, Stored]
 
@@ -46,9 +48,52 @@ Received = tuple[Delivery, Stored]
 async def receive(
     store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
 ) -> list[Received]:
+    """Lease up to `count` messages that are due, and wait up to `wait_s` for the first one.
+
+    A FIFO queue stores its messages at once, and its delay is applied here. Order and deduplication
+    then hold when the delay changes, and the change applies to waiting messages, as it does at AWS.
+    """
+    end_s = time.monotonic() + wait_s
+    while queue.is_fifo and queue.delay_s:
+        left_s = max(0, end_s - time.monotonic())
+        found = await _unexpired(store, queue, count, left_s, INSPECTION_LEASE_MS)
+        # If the caller leaves now, the early messages must still go back without a counted delivery.
+        due = await asyncio.shield(_keep_due(store, queue, found, lease_ms))
+        if due or not found or (left_s := end_s - time.monotonic()) <= 0:
+            return due
+        await asyncio.sleep(min(left_s, CACHE_S, (_due_ms(queue, found[0][1]) - now_ms()) / 1_000))
+        queue = await store.find(SQS, queue.name, cached=True) or queue
+    return await _unexpired(store, queue, count, max(0, end_s - time.monotonic()), lease_ms)
+
+
+def _due_ms(queue: Resource, message: Stored) -> int:
+    """Return when a message of a FIFO queue may be received. A dead letter is not delayed."""
+    return 0 if message.source else message.sent_ms + queue.delay_s * 1_000
+
+
+async def _keep_due(
+    store: Store, queue: Resource, found: list[Received], lease_ms: int
+) -> list[Received]:
+    """Give the due messages their real lease, and release the others with the rest of their groups."""
+    due, early, waiting_groups = list[Received](), list[bytes](), set[bytes]()
+    for delivery, each in found:
+        if (due_ms := _due_ms(queue, each)) > now_ms() or each.message.group in waiting_groups:
+            waiting_groups.add(each.message.group)
+            early.append(delivery.receipt)
+        else:
+            first_ms = max(due_ms, delivery.first_delivered_at_ms)
+            due.append((delivery._replace(first_delivered_at_ms=first_ms), each))
+    await store.receipts.release(queue.stored_name, early)
+    await store.receipts.extend(queue.stored_name, [(each.receipt, lease_ms) for each, _ in due])
+    return due
+
+
+async def _unexpired(
+    store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
+) -> list[Received]:
     """Messages older than the retention period are dropped: the topic may keep them a while longer."""
 
-    async def unexpired(count: int, wait_ms: int, lease_ms: int) -> tuple[list[Received], bool]:
+    async def take(count: int, wait_ms: int, lease_ms: int) -> tuple[list[Received], bool]:
         """And whether there were only others."""
         deliveries = await store.receive(name, count, wait_ms, lease_ms)
         oldest_ms = now_ms() - number(queue, "MessageRetentionPeriod") * 1_000
@@ -60,10 +105,10 @@ async def receive(
     end_s, name = time.monotonic() + wait_s, queue.stored_name
     while True:
         wait_ms = max(0, round((end_s - time.monotonic()) * 1_000))
-        found, all_expired = await unexpired(count, wait_ms, lease_ms)
+        found, all_expired = await take(count, wait_ms, lease_ms)
         if not all_expired or time.monotonic() > end_s + EXPIRED_S:
             return found
-        found, _ = await unexpired(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
+        found, _ = await take(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
         await store.receipts.release(name, [each.receipt for each, _ in found])
 
 

@@ -13,6 +13,7 @@ from hashlib import sha256
 from typing import Final
 
 from streamlog.client import QueueDescription
+from streamlog.sqs.parameters import whole_number
 
 ACCOUNT: Final = "123456789012"
 SQS: Final = "sqs"
@@ -48,6 +49,11 @@ class Resource:
     def is_fifo(self) -> bool:
         """Its name says so."""
         return self.name.endswith(".fifo")
+
+    @property
+    def delay_s(self) -> int:
+        """The queue's DelaySeconds."""
+        return whole_number(self.attribute("DelaySeconds"), 0, 86_400) or 0
 
     def labels(self, prefix: str) -> dict[str, str]:
         """Those with a prefix, without it."""

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from hashlib import sha256
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 from uuid import uuid4
 
 from streamlog.client import Binding, Client, ClientError, QueueExists, QueueUnknown
 from streamlog.client.errors import TopicExists, TopicUnknown
 from streamlog.client.queues.receipts import Delivery, Receipts
 from streamlog.model.errors import Reason
+from streamlog.sqs import deduplication
 from streamlog.sqs.messages import Message, derived_id
+from streamlog.sqs.parameters import whole_number
 from streamlog.sqs.resources import STORED_NAME_MAX, Labels, Resource, is_name, stored_name
 
 CACHE_S: Final = 1.0
@@ -24,11 +25,16 @@ CALLS_AT_ONCE: Final = 50
 POLLS_MAX: Final = 900
 """Of one client. A connection carries 1,000 calls at a time, and further ones would wait."""
 SEND_MS: Final = 20_000
+_CHANGING: Final = "changing_ms"
+"""The label that tells all gateways not to cache a description, because it is about to change."""
+_CHANGING_MS: Final = 60_000
+_DAY_MS: Final = 86_400_000
 _TOPIC: Final[Mapping[str, str | int]] = {
     "max.batch.bytes": 2 << 20,
     "message.timestamp.type": "append",  # Retention does not count from a producer's clock.
-    "deduplication.window.ms": "5m",
+    "deduplication.window.ms": deduplication.WINDOW_MS,
 }
+T = TypeVar("T")
 
 
 class Sent(NamedTuple):
@@ -73,7 +79,9 @@ class Store:
             return None
         if len(cache) >= CACHED_MAX:
             cache.clear()
-        cache[key] = until_s, resource
+        changing_ms = whole_number(resource.description.labels.get(_CHANGING), 0, 1 << 47) or 0
+        if abs(now_ms() - changing_ms) > _CHANGING_MS:
+            cache[key] = until_s, resource
         return resource
 
     def _changed(self) -> None:
@@ -132,6 +140,28 @@ class Store:
         finally:
             self._changed()
 
+    async def stop_caching(self, resource: Resource) -> Labels:
+        """Make the next change count at all gateways at once. Return labels to add to that change."""
+        await self.alter(resource, {_CHANGING: str(now_ms())})
+        await asyncio.sleep(CACHE_S)
+        return {_CHANGING: None}
+
+    async def scope_labels(self, resource: Resource, attributes: dict[str, str]) -> Labels:
+        """Return the labels that keep deduplication working when these attributes are set."""
+        if not deduplication.changes_scope(resource, attributes, now_ms()):
+            return {}
+        labels = await self.stop_caching(resource)
+        return {
+            **labels,
+            **deduplication.end_epoch(resource, await self.offset(resource), now_ms()),
+        }
+
+    async def offset(self, resource: Resource, time_ms: int | None = None) -> int:
+        """Return the first offset of its topic that was stored at or after a time, or else the end."""
+        pair = resource.stored_name, 0
+        found = await self._admin.list_offsets([pair], "latest" if time_ms is None else time_ms)
+        return next(iter(found.values())).offset
+
     async def retain(self, resource: Resource, retention_s: int) -> None:
         """Let its topic keep records for so long."""
         await self._admin.alter_topic(resource.stored_name, config=_retention(retention_s))
@@ -176,41 +206,64 @@ class Store:
     async def send(
         self, to: Resource, messages: Sequence[tuple[Message, int | None]]
     ) -> list[Sent | ClientError]:
-        """Messages with their delays in seconds (None: the queue's), in their order."""
-        usual_s = int(to.attribute("DelaySeconds") or 0)
+        """Store messages with their delays in seconds, where None means the queue's delay.
+
+        A FIFO queue stores them at once and in this order. Its delay applies when they are received.
+        """
+        if to.is_fifo:
+            return await self._send_fifo(to, [message for message, _ in messages])
+        usual_s = to.delay_s
         sends = (self._send(to, each, usual_s if s is None else s) for each, s in messages)
-        if to.is_fifo and usual_s:  # Only the producer keeps the order of concurrent calls.
-            return [await each for each in sends]
-        return await asyncio.gather(*sends)
+        return await asyncio.gather(*map(_outcome, sends))
 
-    async def _send(self, to: Resource, message: Message, delay_s: int) -> Sent | ClientError:
-        try:
-            if delay_s:
-                return await self._schedule(to, message, delay_s)
-            return await self._produce(to, message)
-        except ClientError as error:
-            return error
+    async def _send(self, to: Resource, message: Message, delay_s: int) -> Sent:
+        message = _with(message, MessageId=(id_ := str(uuid4())))
+        if delay_s:
+            await self._schedule(to, message, delay_s, id_)
+        else:
+            await self._produce(to, message, None)
+        return Sent(id_, None)
 
-    async def _produce(self, to: Resource, message: Message) -> Sent:
-        """A repeated FIFO message is told the id of the first, which is why that is derived."""
-        if not to.is_fifo:
-            message = _with(message, MessageId=str(uuid4()))
+    async def _send_fifo(self, to: Resource, messages: list[Message]) -> list[Sent | ClientError]:
+        """A repeated message gets the MessageId of the first one, so that id is derived."""
+
+        async def send(message: Message, earlier: int | ClientError | None) -> Sent:
+            if isinstance(earlier, ClientError):
+                raise earlier
+            record_id = deduplication.current_epoch(to).record_id(message)
+            offset = await self._produce(to, message, record_id) if earlier is None else earlier
+            id_ = derived_id(to.stored_name, 0, offset, message.system["MessageDeduplicationId"])
+            return Sent(id_, sequence_number(offset))
+
+        # All look-ups end before the first message is stored, so that the messages keep their order.
+        found = await asyncio.gather(*(_outcome(self._earlier(to, each)) for each in messages))
+        return await asyncio.gather(*map(_outcome, map(send, messages, found)))
+
+    async def _earlier(self, to: Resource, message: Message) -> int | None:
+        """Return the offset of the same message if it was stored under another deduplication scope."""
+        for epoch in deduplication.earlier_epochs(to, now_ms()):
+            probe = await self._producer.send(
+                to.stored_name,
+                None,
+                record_id=epoch.record_id(message),
+                expires_at_ms=now_ms() - _DAY_MS,
+            )
+            if probe.offset < epoch.end_offset:
+                return probe.offset
+        return None
+
+    async def _produce(self, to: Resource, message: Message, record_id: str | None) -> int:
         place = await self._producer.send(
             to.stored_name,
             message.body,
             key=message.group or None,
             headers=message.headers(),
-            record_id=_record_id(to, message) if to.is_fifo else None,
+            record_id=record_id,
         )
-        if not to.is_fifo:
-            return Sent(message.system["MessageId"], None)
-        mark = message.system["MessageDeduplicationId"]
-        id_ = derived_id(to.stored_name, place.partition, place.offset, mark)
-        return Sent(id_, sequence_number(place.offset))
+        return place.offset
 
-    async def _schedule(self, to: Resource, message: Message, delay_s: int) -> Sent:
-        id_ = str(uuid4())
-        message = _with(message, MessageId=id_, SentTimestamp=str(now_ms()))
+    async def _schedule(self, to: Resource, message: Message, delay_s: int, id_: str) -> None:
+        message = _with(message, SentTimestamp=str(now_ms()))
         try:
             await self._client.schedule(
                 to.stored_name,
@@ -218,12 +271,18 @@ class Store:
                 key=message.group or None,
                 headers=message.headers(),
                 delay=delay_s,
-                message_id=_record_id(to, message) if to.is_fifo else id_,
+                message_id=id_,
             )
         except ClientError as error:
             if error.reason != Reason.SCHEDULE_ID_IN_USE.name:
                 raise
-        return Sent(id_, None)
+
+
+async def _outcome(call: Awaitable[T]) -> T | ClientError:
+    try:
+        return await call
+    except ClientError as error:
+        return error
 
 
 def now_ms() -> int:
@@ -238,12 +297,6 @@ def sequence_number(offset: int) -> str:
 
 def _with(message: Message, **system: str) -> Message:
     return replace(message, system={**message.system, **system})
-
-
-def _record_id(to: Resource, message: Message) -> str:
-    scope = to.attribute("DeduplicationScope") or to.attribute("FifoThroughputScope")
-    group = message.group if scope.lower() == "messagegroup" else b""
-    return sha256(message.system["MessageDeduplicationId"].encode() + b" " + group).hexdigest()
 
 
 def _retention(retention_s: int) -> dict[str, int]:

@@ -112,7 +112,7 @@ async def _set_topic_attributes(call: Call) -> Result:
     if name == "FifoTopic":
         raise invalid("AttributeName", name, "The type of a topic can not be changed")
     given = _checked(topic.name, {name: call.parameters.text("AttributeValue")})
-    await call.store.alter(topic, _labels(given))
+    await call.store.alter(topic, {**_labels(given), **await call.store.scope_labels(topic, given)})
     return {}
 
 

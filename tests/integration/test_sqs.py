@@ -204,6 +204,53 @@ def test_the_scope_of_deduplication(make, delay_s, scope, kept):
     assert sorted(bodies(queue.now())) == [*kept]
 
 
+def test_a_fifo_queue_keeps_order_and_deduplicates_while_its_delay_changes(make):
+    queue = make(fifo=True, DelaySeconds=900, dead_letters=make(fifo=True))
+    first = queue.send("a", "g")
+    assert (queue.now(VisibilityTimeout=0), queue.counts()) == ([], [0, 0, 1])
+    queue.set_queue_attributes(Attributes={"DelaySeconds": "0"})
+    assert queue.send("a", "g")["MessageId"] == first["MessageId"]
+    queue.send("b", "g")
+    queue.set_queue_attributes(Attributes={"DelaySeconds": "1"})
+    began = time.time()
+    queue.send("b", "g")
+    queue.send("c", "g")
+    taken = []
+    for _ in "abc":
+        taken += queue.take()
+        queue.delete_message(ReceiptHandle=taken[-1]["ReceiptHandle"])
+    assert time.time() - began >= 0.99
+    assert (bodies(taken), queue.counts()) == ([*"abc"], [0, 0, 0])
+    assert {each["Attributes"]["ApproximateReceiveCount"] for each in taken} == {"1"}
+
+
+def test_deduplication_holds_at_all_gateways_while_its_attributes_change(make):
+    def sent_ids():
+        return [queue.other.send(body, "g")["MessageId"] for body in sent]
+
+    queue, sent, ids = make(fifo=True), [], []
+    for name, value in (
+        ("DeduplicationScope", "messageGroup"),
+        ("ContentBasedDeduplication", "true"),
+        ("DeduplicationScope", "queue"),
+    ):
+        sent.append(value)
+        ids.append(sent_ids()[-1])
+        queue.set_queue_attributes(Attributes={name: value})
+        assert sent_ids() == ids
+    queue.send("new", "g")
+    queue.send("another group, and so a duplicate", "h", MessageDeduplicationId="new")
+    assert (queue.counts(), bodies(queue.now())) == ([4, 0, 0], [*sent, "new"])
+
+
+def test_a_purge_forgets_deduplication_ids_at_all_gateways(make):
+    (queue := make(fifo=True)).other.send("a", "g")
+    queue.purge_queue()
+    queue.other.send("a", "g")
+    queue.send("a", "g")
+    assert bodies(queue.now()) == ["a"]
+
+
 def test_a_delay_is_never_short_and_a_purge_takes_delayed_messages_too(make):
     queue, began = make(DelaySeconds=900), time.monotonic()
     queue.send("late")

@@ -3,6 +3,10 @@
 A task runs in the gateway that started it. It reports in a label of the source queue, so every gateway
 can list it, and looks there for a label that cancels it.
 
+A task moves the messages that the queue had when the task started, including those that are in flight:
+it waits until they are visible again or deleted. It leaves later messages alone, because a message that
+fails again would otherwise circle forever. Every call is made with the key that started the task.
+
 Invariant: a message is deleted only when its copy is stored.
 """
 
@@ -19,7 +23,7 @@ from typing import Any, Final
 
 from streamlog.client import ClientError
 from streamlog.sqs.call import Action, Call, raise_failure
-from streamlog.sqs.errors import AwsError, as_aws_error, invalid
+from streamlog.sqs.errors import AwsError, as_aws_error, invalid, no_queue
 from streamlog.sqs.messages import Message, derived_id
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.queues import source_names, waiting
@@ -32,6 +36,9 @@ PER_SECOND_MAX: Final = 500
 REPORT_S: Final = 2.0
 SILENCE_MS: Final = 60_000
 """A task that has not reported for so long has lost its gateway."""
+WAIT_S: Final = 0.5
+"""The pause while all remaining messages are in flight or wait behind one that is."""
+DURATION_MS_MAX: Final = 36 * 3_600_000
 _TASK: Final = "task."
 _CANCEL: Final = "cancel."
 _MOVED: Final = "ApproximateNumberOfMessagesMoved"
@@ -59,9 +66,10 @@ class _Move:
     """One task."""
 
     def __init__(
-        self, call: Call, source: Resource, origins: list[str], task: dict[str, Any]
+        self, call: Call, source: Resource, origins: list[str], task: dict[str, Any], end: int
     ) -> None:
         self._store, self._source, self._origins, self._task = call.store, source, origins, task
+        self._end_offset = end
         self.id = str(task["StartedTimestamp"])
 
     async def report(self, **changes: str) -> None:
@@ -81,27 +89,54 @@ class _Move:
                     await self.report(**end)
 
     async def _move_all(self) -> str:
-        """No more than there were at first: those that fail again come back meanwhile."""
+        """Return the final status."""
         task, reported_s = self._task, time.monotonic()
         per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
-        while (left := task[_TO_MOVE] - task[_MOVED]) > 0:
+        was_idle = False
+        while now_ms() - task["StartedTimestamp"] < DURATION_MS_MAX:
             began_s = time.monotonic()
             if began_s - reported_s >= REPORT_S:
                 source, reported_s = await self._store.find(SQS, self._source.name), began_s
                 if source is None or self.id in source.labels(_CANCEL):
                     return "CANCELLED"
+                self._source = source
                 await self.report()
-            count = min(left, per_second // 10 or 1)
-            if not (found := await receive(self._store, self._source, count, 0, SILENCE_MS)):
-                break
-            try:
-                await self._move(found)
-            except (AwsError, ClientError):  # Those that were not moved are visible again.
-                leases = [(each.receipt, 0) for each, _ in found]
-                await self._store.receipts.extend(self._source.stored_name, leases)
-                raise
-            await asyncio.sleep(began_s + len(found) / per_second - time.monotonic())
-        return "COMPLETED"
+            found = await receive(self._store, self._source, per_second // 10 or 1, 0, SILENCE_MS)
+            if moved := await self._move_old(found):
+                was_idle = False
+                await asyncio.sleep(began_s + moved / per_second - time.monotonic())
+                continue
+            # Another receiver may take or return a message between two calls, so look twice.
+            is_idle = await self._is_idle(has_newer=bool(found))
+            if is_idle and was_idle:
+                return "COMPLETED"
+            was_idle = is_idle
+            await asyncio.sleep(0 if is_idle else WAIT_S)
+        why = "Messages were still in flight after 36 hours. Start another task."
+        raise AwsError("MessagesInFlight", why)
+
+    async def _is_idle(self, *, has_newer: bool) -> bool:
+        """Return whether no old message can be hidden, after a receive that brought none.
+
+        The queue delivers its oldest messages first, so those that wait behind a newer one are newer.
+        """
+        if (source := await self._store.find(SQS, self._source.name)) is None:
+            raise no_queue()
+        hidden = source.description.leased + source.description.delayed
+        return not hidden and (has_newer or not waiting(source))
+
+    async def _move_old(self, found: list[Received]) -> int:
+        """Move the messages from before the task's start, release all others, and count the former."""
+        old = [each for each in found if each[0].record.offset < self._end_offset]
+        left = [each for each, _ in found if each.record.offset >= self._end_offset]
+        try:
+            await self._move(old)
+        except (AwsError, ClientError):
+            left = [each for each, _ in found]
+            raise
+        finally:
+            await self._store.receipts.release(self._source.stored_name, [d.receipt for d in left])
+        return len(old)
 
     async def _move(self, found: list[Received]) -> None:
         for name, together in groupby(found, self._destination):
@@ -109,9 +144,10 @@ class _Move:
             if (queue := await self._store.find(SQS, name, cached=True)) is None:
                 error = "QueueDoesNotExist" if name else "CouldNotDetermineMessageSource"
                 raise AwsError(error, f"Message {part[0][1].id} has no queue to go to.")
-            raise_failure(
-                await self._store.send(queue, [(_copy(queue, each), None) for each in part])
-            )
+            copies = [(_copy(queue, each), None) for each in part]
+            # A FIFO message must not be stored if the one before it has failed.
+            for step in ([each] for each in copies) if queue.is_fifo else [copies]:
+                raise_failure(await self._store.send(queue, step))
             await self._store.receipts.ack(self._source.stored_name, [d.receipt for d, _ in part])
             self._task[_MOVED] += len(part)
 
@@ -162,11 +198,11 @@ async def _start(call: Call) -> Result:
         ),
         "StartedTimestamp": now_ms(),
         _MOVED: 0,
-        _TO_MOVE: waiting(source),
+        _TO_MOVE: waiting(source) + source.description.leased + source.description.delayed,
     }
     if old := [prefix + id_ for id_ in [*tasks][KEPT - 1 :] for prefix in (_TASK, _CANCEL)]:
         await call.store.alter(source, dict.fromkeys(old))
-    move = _Move(call, source, origins, task)
+    move = _Move(call, source, origins, task, await call.store.offset(source))
     await move.report()
     call.tasks.start(move.run())
     return {"TaskHandle": f"{source.name}:{move.id}"}

@@ -379,6 +379,25 @@ def test_dead_letters_stay_what_they_were_and_move_back(make, sqs, group):
     assert dead.counts() == [0, 0, 0]
 
 
+@pytest.mark.parametrize("group", [None, "g"])
+def test_a_move_task_waits_for_messages_in_flight_and_leaves_later_ones(make, sqs, group):
+    dead = make(fifo=bool(group))
+    queue = make(fifo=bool(group), dead_letters=dead)
+    for body in "abc":
+        dead.send(body, group)
+    (inspected,) = dead.take()
+    sqs[0].start_message_move_task(SourceArn=dead.arn, DestinationArn=queue.arn)
+    dead.send("later", group)
+    time.sleep(1)  # A task that ended early would have done so by now.
+    (task,) = sqs[1].list_message_move_tasks(SourceArn=dead.arn)["Results"]
+    assert (task["Status"], task["ApproximateNumberOfMessagesToMove"]) == ("RUNNING", 3)
+    dead.change_message_visibility(ReceiptHandle=inspected["ReceiptHandle"], VisibilityTimeout=0)
+    assert finished(sqs, dead)["Status"] == "COMPLETED"
+    assert (bodies if group else lambda found: sorted(bodies(found)))(queue.now()) == [*"abc"]
+    (later,) = dead.now()
+    assert (later["Body"], later["Attributes"]["ApproximateReceiveCount"]) == ("later", "1")
+
+
 def test_a_move_task_that_fails_or_is_cancelled_loses_nothing(make, sqs):
     dead = make()
     start = sqs[0].start_message_move_task

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 from uuid import uuid4
 
@@ -28,7 +29,10 @@ from streamlog.sqs import (
 )
 from streamlog.sqs.call import Action, Call
 from streamlog.sqs.errors import AwsError, as_aws_error
+from streamlog.sqs.fan_out import SAVE_S, FanOut
 from streamlog.sqs.keys import Keys
+from streamlog.sqs.log import Log
+from streamlog.sqs.moves import Moves
 from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.resources import ACCOUNT, SNS, SQS
@@ -86,7 +90,10 @@ class Application:
         report = asyncio.get_running_loop().call_exception_handler
         self._keys = keys
         self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
-        self._tasks.start(keys.follow())
+        self._log, self._moves = Log(), Moves()
+        self._fan_out = FanOut(keys, self._tasks, self._log)
+        for task in (keys.follow(), self._log.flush_forever(), self._fan_out.sweep_forever()):
+            self._tasks.start(task)
         self._held_bytes = 0
         self.stopping = asyncio.Event()
         """When it is set, long polls are answered at once."""
@@ -94,6 +101,9 @@ class Application:
     async def aclose(self) -> None:
         """End the tasks that outlive calls."""
         await self._tasks.close()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SAVE_S):
+                await self._fan_out.save_all()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = _Exchange(Request(scope, receive))
@@ -143,6 +153,8 @@ class Application:
             origin=_origin(request),
             path=request.scope["path"],
             tasks=self._tasks,
+            fan_out=self._fan_out,
+            moves=self._moves,
             interruptions=(request.receive, self.stopping.wait),
         )
         return await ACTIONS[service][action](call)

@@ -11,6 +11,8 @@ from typing import Final, TypeVar
 from streamlog.client import ClientError
 from streamlog.client.tasks import Tasks
 from streamlog.sqs.errors import AwsError, as_aws_error, invalid, missing, no_queue
+from streamlog.sqs.fan_out import FanOut
+from streamlog.sqs.moves import Moves
 from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.resources import ACCOUNT, SNS, SQS, TAG, Resource, name_in_arn, prefixed
@@ -36,6 +38,8 @@ class Call:
     path: str
     tasks: Tasks
     """Outlive the call."""
+    fan_out: FanOut
+    moves: Moves
     interruptions: Sequence[Callable[[], Awaitable[object]]]
     """One returns when the caller has left, one when the gateway stops."""
 

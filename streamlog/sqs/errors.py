@@ -10,11 +10,13 @@ from streamlog.model.errors import INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Reason
 
 _STATUS: Final = {
     "AccessDenied": 403,
+    "FilterPolicyLimitExceeded": 403,
     "InvalidClientTokenId": 403,
     "MissingAuthenticationToken": 403,
     "OverLimit": 403,
     "PurgeQueueInProgress": 403,
     "SignatureDoesNotMatch": 403,
+    "SubscriptionLimitExceeded": 403,
     "NotFound": 404,
     "ResourceNotFound": 404,
     "ResourceNotFoundException": 404,

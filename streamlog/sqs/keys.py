@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from streamlog.client import AuthenticationFailed, Client
+from streamlog.client import AuthenticationFailed, Client, ClientError
 from streamlog.client.connections.credential_files import LOOK_MS, read_secret
 from streamlog.model.access.entries import API_KEY
 from streamlog.sqs.errors import AwsError
@@ -39,6 +40,9 @@ class Keys:
         self._path, self._connect = path, connect
         self._secrets = read_keys(path) if path else {}
         self._stores: dict[str | None, Store] = {}
+        self._identifying = asyncio.Lock()
+        self.version = 0
+        """Rises whenever the result of `logins` may have gained a key."""
 
     @property
     def are_checked(self) -> bool:
@@ -56,8 +60,29 @@ class Keys:
         """Of a caller whose signature was right. Raises AwsError."""
         secret = self.secret(key_id) if self.are_checked else None
         if secret not in self._stores:
-            self._stores[secret] = Store(partial(self._connect, secret))
+            self._stores[secret] = Store(partial(self._connect, secret), secret)
+            self.version += 1
         return self._stores[secret]
+
+    async def logins(self) -> list[Store]:
+        """Return the stores of all keys that the cluster accepts, in the order of the file."""
+        stores = [self.store(each) for each in (self._secrets if self.are_checked else [""])]
+        for store in stores:
+            if store.user is None and time.monotonic() >= store.refused_until_s:
+                async with self._identifying:
+                    with suppress(ClientError):
+                        if time.monotonic() >= store.refused_until_s:
+                            await store.identify()
+                            self.version += 1
+        return [each for each in stores if each.user is not None]
+
+    async def logins_of(self, owner: str) -> list[Store]:
+        """Return the stores that act for a principal.
+
+        A gateway without keys has one login for all callers, which also acts where there is no owner.
+        """
+        logins = await self.logins()
+        return [each for each in logins if each.user == owner or not (owner or self.are_checked)]
 
     async def try_cluster(self) -> None:
         """Raises what would refuse every caller: ClientError, ValueError."""

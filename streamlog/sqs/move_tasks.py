@@ -16,7 +16,6 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 from itertools import groupby
 from typing import Any, Final
@@ -44,17 +43,23 @@ _CANCEL: Final = "cancel."
 _MOVED: Final = "ApproximateNumberOfMessagesMoved"
 _TO_MOVE: Final = "ApproximateNumberOfMessagesToMove"
 _STOPPED: Final = "The gateway that ran the task has stopped; start another task."
+_SILENT: Final = (
+    "The gateway that ran the task has stopped, or the user who started it may no longer change the"
+    " queue. Start another task."
+)
 
 
-def _tasks(source: Resource) -> dict[str, dict[str, Any]]:
-    """By id, newest first."""
-    tasks = {id_: json.loads(text) for id_, text in sorted(source.labels(_TASK).items())[::-1]}
+def _tasks(call: Call, source: Resource) -> dict[str, dict[str, Any]]:
+    """Return the tasks of a queue by id, newest first."""
+    reports = sorted(source.labels(_TASK).items(), reverse=True)
+    unsaved = call.moves.unsaved
+    tasks = {id_: json.loads(unsaved.get((source.name, id_), text)) for id_, text in reports}
     for id_, task in tasks.items():
         is_silent = now_ms() - task.pop("reported_ms") > SILENCE_MS
         if task["Status"] != "RUNNING":
             continue
         if is_silent:
-            task.update(Status="FAILED", FailureReason=_STOPPED)
+            task.update(Status="FAILED", FailureReason=_SILENT)
         elif id_ in source.labels(_CANCEL):
             task["Status"] = "CANCELLING"
         else:
@@ -69,7 +74,7 @@ class _Move:
         self, call: Call, source: Resource, origins: list[str], task: dict[str, Any], end: int
     ) -> None:
         self._store, self._source, self._origins, self._task = call.store, source, origins, task
-        self._end_offset = end
+        self._moves, self._end_offset = call.moves, end
         self.id = str(task["StartedTimestamp"])
 
     async def report(self, **changes: str) -> None:
@@ -84,9 +89,11 @@ class _Move:
             told = as_aws_error(error)
             end["FailureReason"] = f"{told.code(SQS)}: {told.message:.300}"
         finally:
-            with suppress(ClientError, TimeoutError):
+            try:
                 async with asyncio.timeout(5 * REPORT_S):
                     await self.report(**end)
+            except (ClientError, TimeoutError):
+                self._moves.keep(self._source.name, self.id, json.dumps(self._task))
 
     async def _move_all(self) -> str:
         """Return the final status."""
@@ -186,7 +193,10 @@ async def _start(call: Call) -> Result:
             raise invalid(
                 "DestinationArn", destination, "It must be another queue of the same type"
             )
-    tasks = _tasks(source)
+    await call.store.check_read(source)
+    if destination:
+        await call.store.check_send([name_in_arn(SQS, destination)])
+    tasks = _tasks(call, source)
     if any(each["Status"] in ("RUNNING", "CANCELLING") for each in tasks.values()):
         raise invalid("SourceArn", source.name, "There is already a task running")
     task = {
@@ -209,14 +219,14 @@ async def _start(call: Call) -> Result:
 
 
 async def _list(call: Call) -> Result:
-    tasks = _tasks(await _queue_of(call, "SourceArn"))
+    tasks = _tasks(call, await _queue_of(call, "SourceArn"))
     return {"Results": [*tasks.values()][: call.parameters.number("MaxResults", 1, KEPT) or 1]}
 
 
 async def _cancel(call: Call) -> Result:
     name, _, id_ = call.parameters.required("TaskHandle").partition(":")
     source = await call.store.find(SQS, name)
-    if source is None or "TaskHandle" not in (task := _tasks(source).get(id_, {})):
+    if source is None or "TaskHandle" not in (task := _tasks(call, source).get(id_, {})):
         raise AwsError("ResourceNotFoundException", "No task with this handle is running.")
     await call.store.alter(source, {_CANCEL + id_: ""})
     return {_MOVED: task[_MOVED]}

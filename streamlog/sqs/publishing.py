@@ -1,32 +1,31 @@
 """SNS: Publish and its batch.
 
-A message is stored in the topic, which asks for the right to publish and gives it its id. Then a copy
-is stored in each queue that subscribes to it.
+Publish stores one record in the topic. That record names the subscriptions whose filters the message
+passes, and `fan_out` copies it to their queues from the log. Publish needs no permission on the queues.
 
-Invariant: success is answered when all copies are stored. After a failure some may be.
+Only a subscription of an earlier release, which has no owner, still gets its copy from the publisher.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from functools import cached_property, partial
 from hashlib import sha256
 from typing import Any, Final
 
-from streamlog.client import ClientError, TopicUnknown
+from streamlog.client import ClientError, DeliveryTimedOut, NotReady
+from streamlog.sqs import filter_policy
 from streamlog.sqs.call import Action, Call, Failure, check_batch_size, only
 from streamlog.sqs.errors import AwsError, invalid
-from streamlog.sqs.filter_policy import values_of
 from streamlog.sqs.messages import Message, attributes_of, token_of
+from streamlog.sqs.notifications import RECIPIENTS, TOPIC_ARN, Notification, deliver, in_steps
 from streamlog.sqs.parameters import Parameters, parse_json
 from streamlog.sqs.protocols import Result
-from streamlog.sqs.resources import SNS, SQS, Resource, name_in_arn
-from streamlog.sqs.store import CALLS_AT_ONCE, Sent
-from streamlog.sqs.subscriptions import Subscription, subscriptions_of
+from streamlog.sqs.resources import SNS, SQS, Resource
+from streamlog.sqs.store import CALLS_AT_ONCE, Sent, now_ms
+from streamlog.sqs.subscription_labels import Subscription, subscriptions_of
 
 MESSAGE_BYTES_MAX: Final = 256 << 10
 ATTRIBUTES_MAX: Final = 200
@@ -37,17 +36,20 @@ _ID: Final = "MessageDeduplicationId"
 
 
 @dataclass
-class _Notification:
-    """A message that its topic has stored."""
+class _Filtered:
+    """A message as filter policies see it. Each view is computed at most once."""
 
     message: Message
-    sent: Sent
-    topic_arn: str
-    failure: Failure | None = None
 
     def passes(self, subscription: Subscription) -> bool:
-        test = subscription.filter()
-        return test is None or test(self._body if subscription.filters_body else self._attributes)
+        """A policy that a native client has made invalid passes nothing."""
+        if not (text := subscription.fields.get("FilterPolicy")):
+            return True
+        try:
+            test = filter_policy.compiled(text, on_body=subscription.filters_body)
+        except AwsError:
+            return False
+        return test(self._body if subscription.filters_body else self._attributes)
 
     @cached_property
     def _body(self) -> Any:
@@ -55,26 +57,7 @@ class _Notification:
 
     @cached_property
     def _attributes(self) -> Any:
-        return values_of(self.message.attributes)
-
-    @cached_property
-    def envelope(self) -> Message:
-        message = self.message
-        attributes = {k: {"Type": v.type, "Value": v.text} for k, v in message.attributes.items()}
-        content = {
-            "Type": "Notification",
-            "MessageId": self.sent.id,
-            "SequenceNumber": self.sent.sequence_number,
-            "TopicArn": self.topic_arn,
-            "Subject": message.system.get("Subject"),
-            "Message": message.body.decode(),
-            "Timestamp": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z",
-            "MessageAttributes": attributes,
-        }
-        body = json.dumps(
-            {key: value for key, value in content.items() if value}, ensure_ascii=False
-        )
-        return replace(message, body=body.encode(), attributes={})
+        return filter_policy.values_of(self.message.attributes)
 
 
 def _check_type(topic: Resource, given: Parameters) -> None:
@@ -100,7 +83,7 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
         raise AwsError("InvalidParameter", "Subject must be less than 100 characters")
     if not subject.isprintable():
         raise invalid("Subject", subject, "It must have no line breaks or control characters")
-    system = {"SenderId": call.key_id, "Subject": subject}
+    system = {"SenderId": call.key_id, "Subject": subject, TOPIC_ARN: call.arn(SNS, topic.name)}
     if topic.is_fifo:
         system[_ID] = token_of(given, _ID) or sha256(body).hexdigest()
     group = token_of(given, "MessageGroupId").encode()
@@ -121,53 +104,77 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
 async def _publish_all(
     call: Call, topic: Resource, messages: list[Message]
 ) -> list[Result | Failure]:
-    arn, stored = (
-        call.arn(SNS, topic.name),
-        await call.store.send(topic, [(m, 0) for m in messages]),
-    )
-    outcomes = [
-        _Notification(message, sent, arn) if isinstance(sent, Sent) else sent
-        for message, sent in zip(messages, stored, strict=True)
-    ]
-    notifications = [each for each in outcomes if isinstance(each, _Notification)]
     confirmed = [each for each in subscriptions_of(topic).values() if not each.is_pending]
-    for first in range(0, len(confirmed), CALLS_AT_ONCE):
-        part = confirmed[first : first + CALLS_AT_ONCE]
-        await asyncio.gather(*(_deliver(call, topic, each, notifications) for each in part))
+    chosen = await _recipients(messages, confirmed)
+    direct = {
+        each.id: each
+        for each in confirmed
+        if await call.fan_out.relies_on_publishers(topic, each)
+        and await call.store.may_send(each.destinations)
+    }
+    from_log = [[each for each in recipients if each.id not in direct] for recipients in chosen]
+    addressed = [
+        replace(message, system={**message.system, RECIPIENTS: " ".join(s.tag for s in to)})
+        for message, to in zip(messages, from_log, strict=True)
+    ]
+    outcomes = await call.store.send(topic, [(each, 0) for each in addressed])
+    if offsets := [each.offset for each in outcomes if isinstance(each, Sent)]:
+        every = {each.id: each for recipients in from_log for each in recipients}
+        await call.fan_out.published(topic, every.values(), max(offsets) + 1)
+    if direct:
+        to = [[each for each in recipients if each.id in direct] for recipients in chosen]
+        await _deliver_directly(call, topic, list(zip(messages, outcomes, to, strict=True)))
     return [
-        each.failure or {"MessageId": each.sent.id, "SequenceNumber": each.sent.sequence_number}
-        if isinstance(each, _Notification)
+        {"MessageId": each.id, "SequenceNumber": each.sequence_number}
+        if isinstance(each, Sent)
         else each
         for each in outcomes
     ]
 
 
-async def _deliver(
-    call: Call, topic: Resource, subscription: Subscription, notifications: list[_Notification]
+async def _recipients(
+    messages: list[Message], subscriptions: list[Subscription]
+) -> list[list[Subscription]]:
+    """Return, for each message, the subscriptions whose filter policies it passes."""
+
+    def choose() -> list[list[Subscription]]:
+        return [list(filter(_Filtered(each).passes, subscriptions)) for each in messages]
+
+    is_large = sum(each.size_bytes for each in messages) > THREAD_BYTES
+    return await asyncio.to_thread(choose) if is_large else choose()
+
+
+async def _deliver_directly(
+    call: Call,
+    topic: Resource,
+    published: list[tuple[Message, Sent | ClientError, list[Subscription]]],
 ) -> None:
-    """To its queue or, if that does not exist, to its dead-letter queue if it has one."""
-    fields = subscription.fields
-    passing = (each for each in notifications if each.passes(subscription))
-    is_large = sum(each.message.size_bytes for each in notifications) > THREAD_BYTES
-    left = await asyncio.to_thread(list, passing) if is_large else list(passing)
-    fallback = parse_json(fields.get("RedrivePolicy", "{}")).get("deadLetterTargetArn")
-    is_raw = fields.get("RawMessageDelivery") == "true"
-    for arn in (fields["Endpoint"], fallback):
+    """Store copies with the publisher's permissions.
+
+    Nobody else would store them later, so a temporary failure is raised for the publisher to repeat.
+    """
+
+    async def deliver_all(subscription: Subscription) -> None:
+        wanted = [each for each, to in notifications if subscription in to]
         try:
-            queue = await call.store.find(SQS, name_in_arn(SQS, arn), cached=True) if left else None
+            for step in in_steps(wanted):
+                await deliver(call.store, subscription, step)
         except ClientError as error:
-            for each in left:
-                each.failure = error
-            return
-        if queue is None or (queue.is_fifo and not topic.is_fifo):
-            continue
-        copies = [(each.message if is_raw else each.envelope, None) for each in left]
-        outcomes, left = zip(left, await call.store.send(queue, copies), strict=True), []
-        for each, outcome in outcomes:
-            if isinstance(outcome, TopicUnknown):
-                left.append(each)
-            elif isinstance(outcome, ClientError):
-                each.failure = outcome
+            if (
+                error.retriable
+                or error.indefinite
+                or isinstance(error, DeliveryTimedOut | NotReady)
+            ):
+                raise
+
+    notifications = [
+        (Notification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)
+        for message, sent, to in published
+        if isinstance(sent, Sent)
+    ]
+    every = [*{each.id: each for _, to in notifications for each in to}.values()]
+    for first in range(0, len(every), CALLS_AT_ONCE):
+        await asyncio.gather(*map(deliver_all, every[first : first + CALLS_AT_ONCE]))
 
 
 async def _publish(call: Call) -> Result:

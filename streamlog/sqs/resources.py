@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
 
-from streamlog.client import QueueDescription
+from streamlog.client import Binding, HeaderCondition, QueueDescription
 from streamlog.sqs.parameters import whole_number
 
 ACCOUNT: Final = "123456789012"
@@ -23,6 +23,7 @@ NAME: Final = "name"
 ATTRIBUTE: Final = "attribute."
 TAG: Final = "tag."
 TAGS_MAX: Final = 50
+_GUARD: Final = (HeaderCondition("subscriptions-have-owners"),)
 _NAME_MAX: Final = {SQS: 80, SNS: 256}
 
 Labels = Mapping[str, str | None]
@@ -34,6 +35,8 @@ class Resource:
     """As it was described."""
 
     description: QueueDescription
+    described_s: float = 0.0
+    """When the description was asked for, by the monotonic clock."""
 
     @property
     def stored_name(self) -> str:
@@ -63,6 +66,16 @@ class Resource:
     def attribute(self, name: str) -> str:
         """Empty unless it was set."""
         return self.description.labels.get(ATTRIBUTE + name, "")
+
+
+def topic_binding(name: str) -> Binding:
+    """Return the binding for the queue of a new SNS topic. It passes no record."""
+    return Binding(stored_name(SNS, name), all_of=_GUARD, none_of=_GUARD)
+
+
+def guards_subscriptions(topic: Resource) -> bool:
+    """Return whether the topic was created by a release that gives each subscription an owner."""
+    return any(tuple(each.all_of) == _GUARD for each in topic.description.bindings)
 
 
 def is_name(service: str, name: str) -> bool:

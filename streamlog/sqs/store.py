@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+import hmac
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from base64 import urlsafe_b64encode
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 from uuid import uuid4
 
-from streamlog.client import Binding, Client, ClientError, QueueExists, QueueUnknown
-from streamlog.client.errors import TopicExists, TopicUnknown
+from streamlog.client import Binding, Client, ClientError, ConsumerRecord, QueueExists, QueueUnknown
+from streamlog.client.errors import (
+    AuthenticationFailed,
+    PermissionDenied,
+    TopicExists,
+    TopicUnknown,
+)
 from streamlog.client.queues.receipts import Delivery, Receipts
 from streamlog.model.errors import Reason
 from streamlog.sqs import deduplication
 from streamlog.sqs.messages import Message, derived_id
 from streamlog.sqs.parameters import whole_number
-from streamlog.sqs.resources import STORED_NAME_MAX, Labels, Resource, is_name, stored_name
+from streamlog.sqs.resources import SQS, STORED_NAME_MAX, Labels, Resource, is_name, stored_name
+from streamlog.sqs.subscription_labels import PROOF_CHARACTERS
 
 CACHE_S: Final = 1.0
 CACHED_MAX: Final = 4_096
@@ -25,6 +34,13 @@ CALLS_AT_ONCE: Final = 50
 POLLS_MAX: Final = 900
 """Of one client. A connection carries 1,000 calls at a time, and further ones would wait."""
 SEND_MS: Final = 20_000
+READ_RECORDS: Final = 200
+READ_BYTES: Final = 1 << 20
+"""One read of a topic ends after READ_RECORDS records or about this many bytes."""
+LOOK_UP_S: Final = 5.0
+"""The time limit for the end offsets of all topics, beyond which each is asked for separately."""
+REFUSED_KEY_S: Final = 60.0
+"""The gateway does not use a refused key on its own for this long."""
 _CHANGING: Final = "changing_ms"
 """The label that tells all gateways not to cache a description, because it is about to change."""
 _CHANGING_MS: Final = 60_000
@@ -35,6 +51,7 @@ _TOPIC: Final[Mapping[str, str | int]] = {
     "deduplication.window.ms": deduplication.WINDOW_MS,
 }
 T = TypeVar("T")
+_Read = tuple[list[ConsumerRecord], int]
 
 
 class Sent(NamedTuple):
@@ -42,18 +59,27 @@ class Sent(NamedTuple):
 
     id: str
     sequence_number: str | None
+    offset: int = 0
 
 
 class Store:
     """With clients of its own, which `connect` makes."""
 
-    def __init__(self, connect: Callable[[], Client]) -> None:
+    def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
+        self._secret = secret
+        self.user: str | None = None
+        """The principal. It is empty without a login, and None while it is not known."""
+        self.refused_until_s = 0.0
+        self.deliveries = asyncio.Semaphore(CALLS_AT_ONCE)
+        """Bounds the subscriptions that are served at the same time, and so their memory."""
+        self._reads: dict[tuple[str, int, int], asyncio.Task[_Read | ClientError]] = {}
+        self._may_send: dict[str, tuple[float, bool]] = {}
         self._connect, self._client = connect, (client := connect())
         self._admin, self.receipts = client.admin(), Receipts(client)
         self._polls: dict[Client, int] = {}
         """How many each has open."""
         self._producer = client.producer(linger_ms=0, delivery_timeout_ms=SEND_MS, max_block_ms=0)
-        self._cached: dict[str, tuple[float, Resource]] = {}
+        self._cached: dict[str, Resource] = {}
 
     async def close(self) -> None:
         """What is not stored by now has nobody who waits for it."""
@@ -61,19 +87,67 @@ class Store:
             with suppress(ClientError):
                 await each.close(0)
 
+    async def identify(self) -> str:
+        """Return the principal of this store's login, or an empty text if it has none."""
+        if self.user is None:
+            try:
+                principal = (await self._admin.who_am_i()).principal
+            except AuthenticationFailed:
+                self.forget_user()
+                raise
+            self.user = "" if principal == "Anonymous" else principal
+        return self.user
+
+    def forget_user(self) -> None:
+        """Note that the cluster has refused the login."""
+        self.user, self.refused_until_s = None, time.monotonic() + REFUSED_KEY_S
+
+    def sign(self, claim: str) -> str:
+        """Return a proof that only holders of the API key can make. It is empty without a key."""
+        if self._secret is None:
+            return ""
+        digest = hmac.digest(self._secret.encode(), claim.encode(), "sha256")
+        return urlsafe_b64encode(digest)[:PROOF_CHARACTERS].decode()
+
+    async def check_read(self, resource: Resource) -> None:
+        """Raise PermissionDenied unless the login may read the resource's topic."""
+        await self.delayed(resource)
+
+    async def check_send(self, queues: Iterable[str]) -> None:
+        """Raise PermissionDenied unless the login may send to these queues, which need not exist."""
+        for name in queues:
+            await self.find(SQS, name)
+            with suppress(TopicUnknown):  # This call needs WRITE, and changes nothing.
+                await self._client.cancel_scheduled(stored_name(SQS, name), str(uuid4()))
+
+    async def may_send(self, queues: Sequence[str]) -> bool:
+        """Return whether the login may send to those queues that exist. The answer is cached."""
+        until_s, is_allowed = self._may_send.get(key := " ".join(queues), (0.0, False))
+        if time.monotonic() >= until_s:
+            is_allowed = False
+            with suppress(PermissionDenied, AuthenticationFailed):
+                await self.check_send([each for each in queues if await self.find(SQS, each)])
+                is_allowed = True
+            if len(self._may_send) >= CACHED_MAX:
+                self._may_send.clear()
+            self._may_send[key] = time.monotonic() + CACHE_S, is_allowed
+        return is_allowed
+
     async def find(self, service: str, name: str, *, cached: bool = False) -> Resource | None:
         """If `cached`, it may be as it was CACHE_S ago, unless this store has changed it since."""
         if not is_name(service, name):
             return None
         key = stored_name(service, name)
-        if cached and (known := self._cached.get(key)) and time.monotonic() < known[0]:
-            return known[1]
-        return await self._describe(key)
+        known = self._cached.get(key) if cached else None
+        if known and time.monotonic() < known.described_s + CACHE_S:
+            return known
+        return await self.describe(key)
 
-    async def _describe(self, key: str) -> Resource | None:
-        cache, until_s = self._cached, time.monotonic() + CACHE_S
+    async def describe(self, key: str) -> Resource | None:
+        """Return the resource with this name in the cluster, or None if there is none."""
+        cache, asked_s = self._cached, time.monotonic()
         try:
-            resource = Resource(await self._admin.describe_queue(key))
+            resource = Resource(await self._admin.describe_queue(key), asked_s)
         except QueueUnknown:
             cache.pop(key, None)
             return None
@@ -81,7 +155,7 @@ class Store:
             cache.clear()
         changing_ms = whole_number(resource.description.labels.get(_CHANGING), 0, 1 << 47) or 0
         if abs(now_ms() - changing_ms) > _CHANGING_MS:
-            cache[key] = until_s, resource
+            cache[key] = resource
         return resource
 
     def _changed(self) -> None:
@@ -93,7 +167,7 @@ class Store:
         names = []
         for each in await self._admin.list_queues(f"{service}."):
             is_cut = len(each.name) == STORED_NAME_MAX
-            resource = await self._describe(each.name) if is_cut else Resource(each)
+            resource = await self.describe(each.name) if is_cut else Resource(each)
             if resource and is_name(service, resource.name) and resource.name.startswith(prefix):
                 names.append(resource.name)
         return sorted(names)
@@ -105,6 +179,55 @@ class Store:
             calls = (self.find(service, name) for name in names[first : first + CALLS_AT_ONCE])
             found += filter(None, await asyncio.gather(*calls))
         return found
+
+    async def end_offsets(self, service: str) -> dict[str, int]:
+        """Return the ends of the service's topics that the login may describe, by their stored names."""
+        prefix = f"{service}."
+        topics = {t.name for t in await self._admin.list_topics() if t.name.startswith(prefix)}
+        queues = await self._admin.list_queues(prefix) if topics else ()
+        names = [each.name for each in queues if each.name in topics]
+        if ends := await self._ends(names):
+            return ends
+        for first in range(0, len(names), CALLS_AT_ONCE):  # One topic must not hold up the others.
+            calls = (self._ends([name]) for name in names[first : first + CALLS_AT_ONCE])
+            ends.update(pair for each in await asyncio.gather(*calls) for pair in each.items())
+        return ends
+
+    async def _ends(self, topics: list[str]) -> dict[str, int]:
+        with suppress(ClientError, TimeoutError):
+            async with asyncio.timeout(LOOK_UP_S):
+                pairs = [(name, 0) for name in topics]
+                found = await self._admin.list_offsets(pairs, "latest") if pairs else {}
+                return {pair.topic: each.offset for pair, each in found.items()}
+        return {}
+
+    async def read(self, resource: Resource, start: int, end: int) -> _Read:
+        """Return the first records between two offsets, and the offset at which to continue.
+
+        Subscriptions that ask for the same offsets at the same time share one read.
+        """
+        if (key := (resource.stored_name, start, end)) not in self._reads:
+            self._reads[key] = asyncio.create_task(_outcome(self._read(*key)))
+            self._reads[key].add_done_callback(partial(self._reads.pop, key))
+        if isinstance(outcome := await self._reads[key], ClientError):
+            raise outcome
+        return outcome
+
+    async def _read(self, topic: str, start: int, end: int) -> _Read:
+        records, room = list[ConsumerRecord](), READ_BYTES
+        reading = self._client.read(topic, partitions=[0], start=start, end=end)
+        with suppress(TimeoutError):  # A reading would wait forever for a partition that is down.
+            async with asyncio.timeout(SEND_MS / 1_000), aclosing(reading.batches()) as batches:
+                async for batch in batches:
+                    for record in batch.records:
+                        records.append(record)
+                        room -= len(record.value or b"") + sum(
+                            len(v or b"") for _, v in record.headers
+                        )
+                        if room <= 0 or len(records) >= READ_RECORDS:
+                            return records, record.offset + 1
+            return records, end
+        raise ClientError(f"topic {topic} could not be read within {SEND_MS} ms", retriable=True)
 
     async def create(
         self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: Labels
@@ -216,13 +339,24 @@ class Store:
         sends = (self._send(to, each, usual_s if s is None else s) for each, s in messages)
         return await asyncio.gather(*map(_outcome, sends))
 
+    async def send_copy(self, to: Resource, message: Message, copy_id: str) -> ClientError | None:
+        """Store a message unless the queue has got one with this id lately. Return the error, if any."""
+        message = _with(message, MessageId=copy_id)
+        try:
+            if to.delay_s and not to.is_fifo:
+                await self._schedule(to, message, to.delay_s, copy_id)
+            else:
+                await self._produce(to, message, copy_id)
+        except ClientError as error:
+            return error
+        return None
+
     async def _send(self, to: Resource, message: Message, delay_s: int) -> Sent:
         message = _with(message, MessageId=(id_ := str(uuid4())))
         if delay_s:
             await self._schedule(to, message, delay_s, id_)
-        else:
-            await self._produce(to, message, None)
-        return Sent(id_, None)
+            return Sent(id_, None)
+        return Sent(id_, None, await self._produce(to, message, None))
 
     async def _send_fifo(self, to: Resource, messages: list[Message]) -> list[Sent | ClientError]:
         """A repeated message gets the MessageId of the first one, so that id is derived."""
@@ -233,7 +367,7 @@ class Store:
             record_id = deduplication.current_epoch(to).record_id(message)
             offset = await self._produce(to, message, record_id) if earlier is None else earlier
             id_ = derived_id(to.stored_name, 0, offset, message.system["MessageDeduplicationId"])
-            return Sent(id_, sequence_number(offset))
+            return Sent(id_, sequence_number(offset), offset)
 
         # All look-ups end before the first message is stored, so that the messages keep their order.
         found = await asyncio.gather(*(_outcome(self._earlier(to, each)) for each in messages))

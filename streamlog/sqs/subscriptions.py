@@ -1,65 +1,30 @@
 """SNS: subscriptions.
 
-Each field is a label of the topic, "subscription.ID.FIELD", so concurrent changes do not undo each other.
-The id is derived from protocol and endpoint, so subscribing twice makes one subscription.
+The id is derived from the protocol and the endpoint, so subscribing twice makes one subscription.
+The user who last called Subscribe or set the RedrivePolicy owns it, and must be allowed to read the
+topic and to send to its queues. `subscription_labels` says how it is stored.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from dataclasses import replace
+from typing import Final
 
+from streamlog.model import shares
 from streamlog.sqs import attributes, filter_policy
 from streamlog.sqs.call import Action, Call
 from streamlog.sqs.errors import AwsError, invalid
 from streamlog.sqs.messages import derived_id
 from streamlog.sqs.protocols import Result
-from streamlog.sqs.resources import ACCOUNT, SNS, SQS, Labels, Resource, name_in_arn, prefixed
+from streamlog.sqs.resources import ACCOUNT, SNS, SQS, Labels, Resource, name_in_arn
+from streamlog.sqs.subscription_labels import Subscription, leftovers, size_bytes, subscriptions_of
 
 PAGE: Final = 100
 PENDING: Final = ("http", "https", "email", "email-json")
 """Protocols whose subscriptions wait for a confirmation, for which the gateway never asks."""
-_LABEL: Final = "subscription."
-
-
-class Subscription(NamedTuple):
-    """Of a topic."""
-
-    id: str
-    fields: Mapping[str, str]
-    """Protocol, Endpoint, and the attributes that are set."""
-
-    @property
-    def is_pending(self) -> bool:
-        """It gets nothing."""
-        return self.fields["Protocol"] != SQS
-
-    @property
-    def filters_body(self) -> bool:
-        """Else the attributes."""
-        return self.fields.get("FilterPolicyScope") == "MessageBody"
-
-    def filter(self) -> filter_policy.Test | None:
-        """Raises AwsError."""
-        text = self.fields.get("FilterPolicy")
-        return filter_policy.compiled(text, on_body=self.filters_body) if text else None
-
-    def labels(self, fields: Iterable[str]) -> Labels:
-        """The change that stores these fields."""
-        return prefixed(
-            f"{_LABEL}{self.id}.", {key: self.fields.get(key) or None for key in fields}
-        )
-
-
-def subscriptions_of(topic: Resource) -> dict[str, Subscription]:
-    """By id."""
-    fields: dict[str, dict[str, str]] = {}
-    for key, value in topic.labels(_LABEL).items():
-        id_, _, field = key.partition(".")
-        fields.setdefault(id_, {})[field] = value
-    return {id_: Subscription(id_, each) for id_, each in fields.items() if "Protocol" in each}
-
-
+LABEL_BYTES: Final = 48 << 10
+"""The room for a topic's labels that one user may fill. With its reserve, it fits a definition."""
 _FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION)
 
 
@@ -94,19 +59,66 @@ def _check_endpoint(topic: Resource, protocol: str, endpoint: str) -> None:
         )
 
 
+def _check_filter(subscription: Subscription) -> None:
+    if text := subscription.fields.get("FilterPolicy"):
+        filter_policy.compiled(text, on_body=subscription.filters_body)
+
+
+def _check_room(topic: Resource, changed: Subscription, error: str) -> None:
+    """Raise the error unless the subscription fits its owner's share of the topic's labels."""
+    present = subscriptions_of(topic)
+    before = size_bytes(present[changed.id].labels(topic)) if changed.id in present else 0
+    used = size_bytes(topic.description.labels)
+    held = sum(
+        size_bytes(each.labels(topic)) for each in present.values() if each.owner == changed.owner
+    )
+    room = shares.room(LABEL_BYTES, used, held)
+    if not changed.proof:  # Without keys, all callers are one user and need no reserve.
+        room = max(0, shares.ceiling(LABEL_BYTES) - used)
+    if (needed := size_bytes(changed.labels(topic)) - before) > room:
+        raise AwsError(
+            error,
+            f"The subscription needs {needed:,} more bytes of the topic's labels, and {room:,} are"
+            f" free{shares.explain(changed.owner, held)}. Remove subscriptions or shorten policies.",
+        )
+
+
+async def _owned_by_caller(call: Call, topic: Resource, subscription: Subscription) -> Subscription:
+    """Check the caller's permissions for the deliveries, and return the subscription as the caller's."""
+    await call.store.check_read(topic)
+    await call.store.check_send(subscription.destinations)
+    owned = replace(subscription, owner=await call.store.identify())
+    return replace(owned, proof=call.store.sign(owned.claim(topic)))
+
+
+def _ownership_labels(topic: Resource, subscription: Subscription) -> Labels:
+    """The proof covers the RedrivePolicy, so the two are always written together."""
+    redrive = subscription.field_labels(["RedrivePolicy"])
+    return {**redrive, **subscription.owner_label(), **subscription.progress_label(topic)}
+
+
 async def _subscribe(call: Call) -> Result:
     topic, parameters = await call.topic(), call.parameters
     protocol, endpoint = parameters.required("Protocol"), parameters.required("Endpoint")
     _check_endpoint(topic, protocol, endpoint)
     given = attributes.checked(attributes.SUBSCRIPTION, parameters.text_map("Attributes"), SNS)
     id_ = derived_id(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
-    subscription = Subscription(id_, {"Protocol": protocol, "Endpoint": endpoint, **given})
-    subscription.filter()
-    if (present := subscriptions_of(topic).get(id_)) is None:
-        await call.store.alter(topic, subscription.labels(_FIELDS))
-    elif any(_attributes(present).get(key, "") != value for key, value in given.items()):
+    new = Subscription(id_, {"Protocol": protocol, "Endpoint": endpoint, **given})
+    _check_filter(new)
+    present = subscriptions_of(topic).get(id_)
+    if present and any(_attributes(present).get(key, "") != value for key, value in given.items()):
         raise invalid("Attributes", given, "Subscription already exists with different attributes")
-    return {"SubscriptionArn": _summary(call, topic, subscription)["SubscriptionArn"]}
+    owned = await _owned_by_caller(call, topic, present or new)
+    if owned != present:
+        _check_room(topic, owned, "SubscriptionLimitExceeded")
+        if present is None:
+            owned = replace(owned, position=await call.store.offset(topic))
+        fields = {} if present else owned.field_labels(_FIELDS)
+        await call.store.alter(
+            topic, {**leftovers(topic), **fields, **_ownership_labels(topic, owned)}
+        )
+        call.fan_out.changed(topic)
+    return {"SubscriptionArn": _summary(call, topic, owned)["SubscriptionArn"]}
 
 
 async def _find(call: Call) -> tuple[Resource, Subscription] | None:
@@ -126,7 +138,7 @@ async def _named(call: Call) -> tuple[Resource, Subscription]:
 
 async def _unsubscribe(call: Call) -> Result:
     if found := await _find(call):
-        await call.store.alter(found[0], Subscription(found[1].id, {}).labels(_FIELDS))
+        await call.store.alter(found[0], dict.fromkeys(found[1].labels(found[0])))
     return {}
 
 
@@ -137,19 +149,27 @@ async def _get_attributes(call: Call) -> Result:
     told["ConfirmationWasAuthenticated"] = str(not subscription.is_pending).lower()
     if "FilterPolicy" not in told:
         del told["FilterPolicyScope"]
+    if subscription.owner:
+        told["SubscriptionPrincipal"] = subscription.owner
+    if problem := await call.fan_out.problem_of(topic, subscription):
+        told["DeliveryProblem"] = problem
     return {"Attributes": told}
 
 
 async def _set_attributes(call: Call) -> Result:
-    topic, (id_, fields) = await _named(call)
+    topic, present = await _named(call)
     given = {call.parameters.required("AttributeName"): call.parameters.text("AttributeValue")}
-    changed = Subscription(
-        id_, {**fields, **attributes.checked(attributes.SUBSCRIPTION, given, SNS)}
-    )
-    changed.filter()
-    # Policy and scope are written together, as they were checked.
-    both = {"FilterPolicy", "FilterPolicyScope"}
-    await call.store.alter(topic, changed.labels(both if both & given.keys() else given))
+    fields = {**present.fields, **attributes.checked(attributes.SUBSCRIPTION, given, SNS)}
+    _check_filter(changed := replace(present, fields=fields))
+    owned = await _owned_by_caller(call, topic, changed)  # Any change needs all the permissions.
+    if "RedrivePolicy" in given:
+        changed, labels = owned, _ownership_labels(topic, owned)
+    else:
+        both = {"FilterPolicy", "FilterPolicyScope"}  # They are written as they were checked.
+        labels = changed.field_labels(both if both & given.keys() else given)
+    _check_room(topic, changed, "FilterPolicyLimitExceeded")
+    await call.store.alter(topic, labels)
+    call.fan_out.changed(topic)
     return {}
 
 

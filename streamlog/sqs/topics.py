@@ -6,7 +6,6 @@ import json
 from collections.abc import Mapping
 from typing import Final
 
-from streamlog.client import Binding, HeaderCondition
 from streamlog.sqs import attributes
 from streamlog.sqs.call import Action, Call, tag_labels
 from streamlog.sqs.errors import AwsError, invalid
@@ -23,9 +22,10 @@ from streamlog.sqs.resources import (
     Resource,
     is_name,
     name_in_arn,
-    stored_name,
+    topic_binding,
 )
-from streamlog.sqs.subscriptions import PAGE, subscriptions_of
+from streamlog.sqs.subscription_labels import subscriptions_of
+from streamlog.sqs.subscriptions import PAGE
 
 RETENTION_S: Final = 86_400
 _NAMES: Final = (
@@ -66,8 +66,7 @@ async def _create_topic(call: Call) -> Result:
         raise AwsError("InvalidParameter", f"{which} {_NAMES}")
     labels = {NAME: name, **_labels(given), **_tags(call, {})}
     if (topic := await call.store.find(SNS, name)) is None:
-        never = [HeaderCondition("never")]
-        binding = Binding(stored_name(SNS, name), all_of=never, none_of=never)
+        binding = topic_binding(name)
         if not await call.store.create(binding, RETENTION_S, {"dead.letter.topic": ""}, labels):
             topic = await call.store.find(SNS, name)
     if topic and any(_attributes(topic).get(key, "") != value for key, value in given.items()):

@@ -5,14 +5,14 @@ import socket
 import time
 from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, build_opener
 from uuid import uuid4
 from xml.etree import ElementTree as ET
 
 import pytest
-from botocore.exceptions import ClientError
+from botocore.exceptions import BotoCoreError, ClientError
 
 from streamlog.client.sync import Client
 from tests.fakes.node_processes import until
@@ -226,7 +226,9 @@ def test_a_fifo_queue_keeps_order_and_deduplicates_while_its_delay_changes(make)
 
 def test_deduplication_holds_at_all_gateways_while_its_attributes_change(make):
     def sent_ids():
-        return [queue.other.send(body, "g")["MessageId"] for body in sent]
+        here, there = ([at.send(b, "g")["MessageId"] for b in sent] for at in (queue, queue.other))
+        assert here == there
+        return here
 
     queue, sent, ids = make(fifo=True), [], []
     for name, value in (
@@ -459,9 +461,10 @@ def test_a_topic_fans_out_by_filters_as_soon_as_any_gateway_has_subscribed(make,
     policy = json.dumps({"deadLetterTargetArn": fallback.arn})
     subscribe(sns[1], topic, Queue((), "absent"), RedrivePolicy=policy, RawMessageDelivery="true")
     sent = sns[0].publish(TopicArn=topic, Message="é", Subject="s", MessageAttributes=COLOR)
+    until(lambda: every.counts()[0], "the copy is there")
     sns[1].unsubscribe(SubscriptionArn=first)
     sns[0].publish(TopicArn=topic, Message="plain")
-    (envelope,) = map(json.loads, bodies(every.now()))
+    (envelope,) = map(json.loads, bodies(every.take()))
     assert envelope.pop("Timestamp").endswith("Z")
     assert envelope == {
         "Type": "Notification",
@@ -471,18 +474,121 @@ def test_a_topic_fans_out_by_filters_as_soon_as_any_gateway_has_subscribed(make,
         "Message": "é",
         "MessageAttributes": {"color": {"Type": "String", "Value": "red"}},
     }
-    assert [(each["Body"], each["MessageAttributes"]) for each in red.now()] == [("é", COLOR)]
-    assert bodies(fallback.now()) == ["é", "plain"]
+    assert [(each["Body"], each["MessageAttributes"]) for each in red.take()] == [("é", COLOR)]
+    assert bodies(fallback.take(2)) == ["é", "plain"]
+    assert every.now() == red.now() == []
+
+
+def fifo_topic(sns):
+    attributes = {"FifoTopic": "true", "ContentBasedDeduplication": "true"}
+    return sns[0].create_topic(Name=f"{uuid4()}.fifo", Attributes=attributes)["TopicArn"]
+
+
+def drained(queue, count):
+    """Return the bodies of a FIFO queue in order, and check that it has no more than `count`."""
+    until(lambda: queue.counts()[0] >= count, f"{count} messages")
+    found = []
+    while taken := queue.now():
+        found += bodies(taken)
+        handles = [{"Id": str(n), "ReceiptHandle": m["ReceiptHandle"]} for n, m in enumerate(taken)]
+        queue.delete_message_batch(Entries=handles)
+    assert len(found) == count
+    return found
+
+
+def test_all_queues_get_the_order_of_the_log_although_a_gateway_is_killed(
+    make, sns, native, bootstrap
+):
+    def publish(number):
+        if number == 40:
+            third.process.kill()
+        with suppress(BotoCoreError):  # What a killed gateway has stored must reach every queue.
+            body = f"{number} " + "x" * 20_000 * (number % 2)
+            clients[number % 3].publish(TopicArn=topic, Message=body, MessageGroupId="g")
+
+    topic, queues = fifo_topic(sns), [make(fifo=True), make(fifo=True)]
+    for queue in queues:
+        subscribe(sns[0], topic, queue, RawMessageDelivery="true")
+    with (
+        gateway(bootstrap, "--no-signatures") as third,
+        closing(third.client("sns")) as doomed,
+        ThreadPoolExecutor(6) as pool,
+    ):
+        clients = *sns, doomed
+        list(pool.map(publish, range(48)))
+    log = [each.value.decode() for each in native.read("sns." + topic.rpartition(":")[2])]
+    assert len(log) >= 32
+    assert [drained(each, len(log)) for each in queues] == [log, log]
+
+
+def test_a_message_that_only_reached_the_log_is_delivered_without_another_publish(
+    make, sns, native
+):
+    topic = fifo_topic(sns)
+    subscribe(sns[0], topic, queue := make(fifo=True), RawMessageDelivery="true")
+    sns[0].publish(TopicArn=topic, Message="a", MessageGroupId="g")
+    (first,) = native.read(stored := "sns." + topic.rpartition(":")[2])
+    with native.producer() as producer:
+        producer.send(stored, b"a record that no gateway wrote")
+        producer.send(stored, b"b", key=b"g", headers=first.headers)
+    assert drained(queue, 2) == ["a", "b"]
+    until(
+        lambda: any(
+            key.startswith("delivered.") and int(value[:12]) >= first.offset + 3
+            for key, value in native.admin().describe_queue(stored).labels.items()
+        ),
+        "the position is stored",
+    )
+
+
+def test_a_new_filter_policy_or_subscription_gets_no_earlier_message(make, sns):
+    topic, queues = fifo_topic(sns), [make(fifo=True), make(fifo=True)]
+    policy = '{"color": ["red"]}'
+    arn = subscribe(sns[0], topic, queues[0], RawMessageDelivery="true", FilterPolicy=policy)
+    sns[0].publish(TopicArn=topic, Message="early", MessageGroupId="g")
+    subscribe(sns[0], topic, queues[1], RawMessageDelivery="true")
+    sns[0].set_subscription_attributes(
+        SubscriptionArn=arn, AttributeName="FilterPolicy", AttributeValue="{}"
+    )
+    sns[1].publish(TopicArn=topic, Message="late", MessageGroupId="g")
+    assert [drained(each, 1) for each in queues] == [["late"], ["late"]]
+
+
+def test_a_subscription_of_an_earlier_release_works_and_a_broken_one_harms_nobody(
+    make, sns, native
+):
+    topic, queue, unfit = fifo_topic(sns), make(fifo=True), make(fifo=True)
+    stored = "sns." + topic.rpartition(":")[2]
+    good = {"Protocol": "sqs", "Endpoint": queue.arn, "RawMessageDelivery": "true"}
+    every = good, good | {"FilterPolicy": "[", "RedrivePolicy": "5"}, {"Protocol": "sqs"}
+    labels = {
+        f"subscription.{id_}.{key}": value
+        for id_, fields in zip((uuid4() for _ in every), every, strict=True)
+        for key, value in fields.items()
+    }
+    native.admin().alter_queue(stored, labels=labels)
+    held = subscribe(sns[0], topic, unfit, RawMessageDelivery="true")
+    native.admin().alter_topic(unfit.stored, config={"deduplication.window.ms": 0})
+    for number, body in enumerate("abc"):
+        sns[number % 2].publish(TopicArn=topic, Message=body, MessageGroupId="g")
+    assert drained(queue, 3) == [*"abc"]
+
+    def problem():
+        told = sns[1].get_subscription_attributes(SubscriptionArn=held)["Attributes"]
+        return told.get("DeliveryProblem", "")
+
+    until(lambda: "deduplication.window.ms" in problem(), "the reason is shown")
+    native.admin().alter_topic(unfit.stored, config={"deduplication.window.ms": "5m"})
+    assert drained(unfit, 3) == [*"abc"]
 
 
 def test_a_repeated_publish_reaches_a_fifo_queue_once(make, sns):
-    attributes = {"FifoTopic": "true", "ContentBasedDeduplication": "true"}
-    topic = sns[0].create_topic(Name=f"{uuid4()}.fifo", Attributes=attributes)["TopicArn"]
+    topic = fifo_topic(sns)
     subscribe(sns[0], topic, queue := make(fifo=True), RawMessageDelivery="true")
     entries = [{"Id": n, "Message": n, "MessageGroupId": "g"} for n in "0123456789"]
     one, two = (s.publish_batch(TopicArn=topic, PublishBatchRequestEntries=entries) for s in sns)
     assert one["Successful"] == two["Successful"]
-    assert (queue.counts()[0], bodies(queue.now())) == (10, [*"0123456789"])
+    assert drained(queue, 10) == [*"0123456789"]
 
 
 def test_other_protocols_are_refused_or_stay_pending_and_are_never_called(sns):
@@ -511,7 +617,8 @@ def test_deleting_while_paging_skips_nothing(make, sqs):
 
 def test_subscriptions_come_in_pages(sns):
     topic = sns[0].create_topic(Name=uuid4().hex)["TopicArn"]
-    made = {subscribe(sns[0], topic, Queue((), f"q{n}")) for n in range(101)}
+    given = ({"Protocol": "email", "Endpoint": f"{n}@example.invalid"} for n in range(101))
+    made = {sns[0].subscribe(TopicArn=topic, **each)["SubscriptionArn"] for each in given}
     pages = [*sns[1].get_paginator("list_subscriptions_by_topic").paginate(TopicArn=topic)]
     assert [len(each["Subscriptions"]) for each in pages] == [100, 1]
     assert {each["SubscriptionArn"] for page in pages for each in page["Subscriptions"]} == made

@@ -2,7 +2,7 @@
 
 import asyncio
 import subprocess
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 
 import grpc
 import pytest
@@ -33,12 +33,22 @@ class Site:
         admin.alter_access(
             put=[Acl("User:owner", *r, p, True) for r in rights for p in ("sqs.", "sns.")]
         )
-        owner = self.key("owner")
+        self.owner_key = owner = self.key("owner")
         own = node.certs / "node-1"
         https = "--https-cert-file", own / "server.crt", "--https-key-file", own / "server.key"
         options = "--ca-file", node.ca_file, "--keys-file", self.file, *https
         self.gateway = stack.enter_context(gateway(node.bootstrap, *options))
         self.sqs, self.sns = (self.client(owner, service) for service in ("sqs", "sns"))
+
+    @contextmanager
+    def another_gateway(self):
+        """Yield the owner's SNS client at a new gateway with the same keys file."""
+        options = "--ca-file", self.node.ca_file, "--keys-file", self.file
+        with (
+            gateway(self.node.bootstrap, *options) as second,
+            closing(second.client("sns", self.owner_key[4:20], self.owner_key)) as client,
+        ):
+            yield client
 
     def key(self, user):
         token = self.admin.create_api_key(user).token
@@ -106,18 +116,6 @@ def test_a_key_has_the_rights_of_its_user(site):
     for client in (shop, worker):
         told = client.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]
         assert told["ApproximateNumberOfMessagesNotVisible"] == "0"
-
-
-def test_a_publish_that_may_not_reach_a_queue_fails(site):
-    topic = site.sns.create_topic(Name="news")["TopicArn"]
-    site.sqs.create_queue(QueueName="reader")
-    arn = "arn:aws:sqs:us-east-1:123456789012:reader"
-    site.sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=arn)
-    editor, _ = site.user("editor", *sender("sns.news"), service="sns")
-    assert code(editor.publish, TopicArn=topic, Message="x") == "AuthorizationError"
-    site.admin.alter_access(put=[Acl("User:editor", *each) for each in sender("sqs.reader")])
-    editor.publish(TopicArn=topic, Message="x")
-    assert len(site.sqs.receive_message(QueueUrl="reader", MaxNumberOfMessages=10)["Messages"]) == 1
 
 
 def test_a_wrong_withdrawn_or_revoked_key_is_refused(site):

@@ -4,7 +4,7 @@ import asyncio
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import cycle
 
@@ -13,6 +13,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin
+from streamlog.client.sync import Client
 from streamlog.host.process import reserve_descriptors
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENCE_S
@@ -117,3 +118,51 @@ def test_fifo_messages_come_in_order_while_each_node_and_a_gateway_are_killed(cl
         for job in jobs:
             job.result()
     assert [[*got[group].values()] for group in range(GROUPS)] == [[*range(EACH)]] * GROUPS
+
+
+@pytest.mark.parametrize("cluster", [3], indirect=True)
+def test_a_fifo_topic_reaches_each_queue_in_order_while_nodes_and_a_gateway_are_killed(cluster):
+    def publish(publisher):
+        for number in range(EACH // 3):
+            for client in cycle(clients[:: 1 if publisher % 2 else -1]):
+                assert time.monotonic() < end_s
+                with suppress(BotoCoreError, ClientError):
+                    body = f"{publisher} {number}"
+                    client.publish(TopicArn=topic, Message=body, MessageGroupId="g")
+                    published.append(body)
+                    break
+
+    def values(name):
+        return [record.value.decode() for record in native.read(name)]
+
+    published, end_s = [], time.monotonic() + 4 * PATIENCE_S
+    with (
+        gateway(cluster.bootstrap, "--no-signatures") as one,
+        gateway(cluster.bootstrap, "--no-signatures") as two,
+        closing(one.client("sns")) as first,
+        closing(two.client("sns")) as second,
+        closing(two.client("sqs")) as sqs,
+        Client(cluster.bootstrap) as native,
+        ThreadPoolExecutor(6) as pool,
+    ):
+        clients = first, second
+        attributes = {"FifoTopic": "true", "ContentBasedDeduplication": "true"}
+        topic = first.create_topic(Name="t.fifo", Attributes=attributes)["TopicArn"]
+        for name in ("a.fifo", "b.fifo"):
+            sqs.create_queue(QueueName=name, Attributes={"FifoQueue": "true"})
+            queue = {"Protocol": "sqs", "Endpoint": f"arn:aws:sqs:us-east-1:123456789012:{name}"}
+            first.subscribe(TopicArn=topic, **queue, Attributes={"RawMessageDelivery": "true"})
+        jobs = [pool.submit(publish, number) for number in range(6)]
+        for node in (1, 2, 3):
+            until(lambda count=30 * node: len(published) >= count, "messages flow")
+            cluster.kill(node)
+            if node == 2:
+                one.process.kill()
+            asyncio.run(cluster.restart(node))
+        for job in jobs:
+            job.result()
+        log = values("sns.t.fifo")
+        assert sorted(log) == sorted(published)
+        for name in ("sqs.a.fifo", "sqs.b.fifo"):
+            until(lambda name=name: len(values(name)) >= len(log), "all copies are stored")
+            assert values(name) == log

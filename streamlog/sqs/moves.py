@@ -1,0 +1,21 @@
+"""What one gateway knows about its own move tasks, beyond the labels that all gateways read."""
+
+from __future__ import annotations
+
+from typing import Final
+
+UNSAVED_MAX: Final = 1_000
+
+
+class Moves:
+    """The move tasks of one gateway."""
+
+    def __init__(self) -> None:
+        self.unsaved: dict[tuple[str, str], str] = {}
+        """Final reports by queue and task id, of tasks whose user was no longer allowed to store them."""
+
+    def keep(self, queue: str, task_id: str, report: str) -> None:
+        """Remember a final report, and forget the oldest one if there are too many."""
+        self.unsaved[queue, task_id] = report
+        if len(self.unsaved) > UNSAVED_MAX:
+            del self.unsaved[next(iter(self.unsaved))]

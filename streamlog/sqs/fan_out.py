@@ -23,7 +23,7 @@ from streamlog.sqs.keys import Keys
 from streamlog.sqs.log import Log
 from streamlog.sqs.resources import SNS, Resource, guards_subscriptions
 from streamlog.sqs.store import Store
-from streamlog.sqs.subscription_labels import Subscription, subscriptions_of
+from streamlog.sqs.subscription_labels import Subscription, masked_endpoints, subscriptions_of
 
 PUBLISH_WAIT_S: Final = 2.0
 """How long Publish waits for its copies. It does not wait for a subscription that is late already."""
@@ -148,6 +148,10 @@ class FanOut:
                 return
         if (topic := await store.describe(name)) is None:
             return
+        if labels := masked_endpoints(topic):
+            with suppress(PermissionDenied):  # The sweep of another user may be allowed to.
+                await store.alter(topic, labels)
+                labels = {}
         known, subscriptions = self._topic(topic), subscriptions_of(topic)
         confirmed = [each for each in subscriptions.values() if not each.is_pending]
         for id_, each in [*known.couriers.items()]:
@@ -162,6 +166,8 @@ class FanOut:
                     known.settled = None
         if not await self._save(known):
             known.settled = None
+        if labels:
+            known.swept_s = -FORGET_S
 
     async def _save(self, topic: _Topic) -> bool:
         """Store each owner's positions under that owner's login. Return whether all are stored."""

@@ -15,10 +15,12 @@ owner really asked for the deliveries: it is an HMAC of `Subscription.claim` und
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from streamlog.model.redaction import REDACTED, redact_urls
 from streamlog.sqs.parameters import parse_json, whole_number
 from streamlog.sqs.resources import SQS, Labels, Resource, name_in_arn, prefixed
 
@@ -28,6 +30,8 @@ PROOFS_MAX: Final = 4
 _FIELD: Final = "subscription."
 _OWNER: Final = "owner."
 _DELIVERED: Final = "delivered."
+_MASK: Final = "****"
+_USER_WITH_PASSWORD: Final = re.compile(r"(?i)https?://[^\s:/?#@]*:")
 _OFFSET_MAX: Final = 10**18 - 1
 
 
@@ -101,7 +105,7 @@ def subscriptions_of(topic: Resource) -> dict[str, Subscription]:
     fields: dict[str, dict[str, str]] = {}
     for key, value in topic.labels(_FIELD).items():
         id_, _, field = key.partition(".")
-        fields.setdefault(id_, {})[field] = value
+        fields.setdefault(id_, {})[field] = masked(value) if field == "Endpoint" else value
     whole = (pair for pair in fields.items() if {"Protocol", "Endpoint"} <= pair[1].keys())
     return {id_: _with_owner(topic, Subscription(id_, each)) for id_, each in whole}
 
@@ -115,6 +119,20 @@ def _with_owner(topic: Resource, bare: Subscription) -> Subscription:
     position = max(whole_number(each, 0, _OFFSET_MAX) or 0 for each in offsets)
     further = tuple(proofs.split()[:PROOFS_MAX])
     return Subscription(bare.id, bare.fields, owner, proof, further, position)
+
+
+def masked(endpoint: str) -> str:
+    """Replace the secrets in a URL by asterisks. As at AWS, a user name before a password stays."""
+    text, user = redact_urls(endpoint), _USER_WITH_PASSWORD.match(endpoint)
+    if user and (login := f"://{REDACTED}@") in text:
+        text = f"{user[0]}{_MASK}@{text.partition(login)[2]}"
+    return text.replace(REDACTED, _MASK)
+
+
+def masked_endpoints(topic: Resource) -> Labels:
+    """Return the change that removes the passwords which earlier releases stored in endpoints."""
+    stored = (pair for pair in topic.labels(_FIELD).items() if pair[0].endswith(".Endpoint"))
+    return {_FIELD + key: text for key, url in stored if (text := masked(url)) != url}
 
 
 def _stamp(topic: Resource) -> str:

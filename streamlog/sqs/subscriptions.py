@@ -18,7 +18,13 @@ from streamlog.sqs.errors import AwsError, invalid
 from streamlog.sqs.messages import derived_id
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.resources import ACCOUNT, SNS, SQS, Labels, Resource, name_in_arn
-from streamlog.sqs.subscription_labels import Subscription, leftovers, size_bytes, subscriptions_of
+from streamlog.sqs.subscription_labels import (
+    Subscription,
+    leftovers,
+    masked,
+    size_bytes,
+    subscriptions_of,
+)
 
 PAGE: Final = 100
 PENDING: Final = ("http", "https", "email", "email-json")
@@ -100,12 +106,17 @@ def _ownership_labels(topic: Resource, subscription: Subscription) -> Labels:
 async def _subscribe(call: Call) -> Result:
     topic, parameters = await call.topic(), call.parameters
     protocol, endpoint = parameters.required("Protocol"), parameters.required("Endpoint")
+    endpoint = masked(endpoint)  # The gateway never calls a URL, so it has no use for a password.
     _check_endpoint(topic, protocol, endpoint)
     given = attributes.checked(attributes.SUBSCRIPTION, parameters.text_map("Attributes"), SNS)
     id_ = derived_id(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
-    new = Subscription(id_, {"Protocol": protocol, "Endpoint": endpoint, **given})
+    address = {"Protocol": protocol, "Endpoint": endpoint}
+    new = Subscription(id_, {**address, **given})
     _check_filter(new)
-    present = subscriptions_of(topic).get(id_)
+    every = subscriptions_of(topic)
+    # Earlier releases derived the id from the password too.
+    same = (each for each in every.values() if {*each.fields.items()} >= {*address.items()})
+    present = every.get(id_) or next(same, None)
     if present and any(_attributes(present).get(key, "") != value for key, value in given.items()):
         raise invalid("Attributes", given, "Subscription already exists with different attributes")
     owned = await _owned_by_caller(call, topic, present or new)

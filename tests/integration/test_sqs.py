@@ -605,6 +605,24 @@ def test_other_protocols_are_refused_or_stay_pending_and_are_never_called(sns):
             listener.accept()
 
 
+def test_the_password_of_an_endpoint_is_neither_shown_nor_stored(sns, native):
+    def labels():
+        return str(native.admin().describe_queue(f"sns.{name}").labels)
+
+    topic = sns[0].create_topic(Name=(name := uuid4().hex))["TopicArn"]
+    url = "https://hook:s3cr@t@hooks.invalid/orders?token=s3cr"
+    arn = sns[0].subscribe(TopicArn=topic, Protocol="https", Endpoint=url)["SubscriptionArn"]
+    assert "s3cr" not in labels()
+    told = sns[1].get_subscription_attributes(SubscriptionArn=arn)["Attributes"]
+    assert told["Endpoint"] == "https://hook:****@hooks.invalid/orders?token=****"
+    earlier = {"Protocol": "http", "Endpoint": "http://old:s3cr@hooks.invalid/"}
+    stored = {f"subscription.earlier.{key}": value for key, value in earlier.items()}
+    native.admin().alter_queue(f"sns.{name}", labels=stored)
+    assert "s3cr" not in str(sns[1].list_subscriptions_by_topic(TopicArn=topic))
+    assert sns[1].subscribe(TopicArn=topic, **earlier)["SubscriptionArn"] == f"{topic}:earlier"
+    until(lambda: "s3cr" not in labels(), "a sweep has removed it")
+
+
 def test_deleting_while_paging_skips_nothing(make, sqs):
     prefix, seen = uuid4().hex, []
     names = [make(name=f"{prefix}{n}").name for n in range(3)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -44,6 +45,14 @@ HELD_BYTES_MAX: Final = 256 << 20
 """Of the bodies of all requests that are open."""
 THREAD_BYTES: Final = 64 << 10
 """A larger form is decoded off the event loop."""
+_REFUSALS: Final = (
+    "AccessDenied",
+    "IncompleteSignature",
+    "InvalidClientTokenId",
+    "MissingAuthenticationToken",
+    "RequestExpired",
+    "SignatureDoesNotMatch",
+)
 _ANYBODY: Final = Signature("", "", "us-east-1", "", "", "")
 
 
@@ -72,6 +81,7 @@ class _Exchange:
     def __init__(self, request: Request) -> None:
         self.request, self.body = request, bytearray()
         self.signature = signatures.parse(request.headers.get("authorization", ""))
+        self.address = request.client.host if request.client else ""
         self.target = request.headers.get("x-amz-target", "")
         signed_for = self.signature.service if self.signature else ""
         self.service = signed_for if signed_for in ACTIONS and not self.target else SQS
@@ -125,7 +135,13 @@ class Application:
         await response(scope, receive, send)
 
     async def _answer(self, exchange: _Exchange) -> Result:
-        request, signature = exchange.request, await self._authenticated(exchange)
+        request = exchange.request
+        try:
+            signature = await self._authenticated(exchange)
+        except AwsError as error:
+            if error.name in _REFUSALS:
+                self._log_refusal(exchange, error)
+            raise
         if exchange.target:
             values = protocols.decode_json(bytes(exchange.body))
         else:
@@ -158,6 +174,19 @@ class Application:
             interruptions=(request.receive, self.stopping.wait),
         )
         return await ACTIONS[service][action](call)
+
+    def _log_refusal(self, exchange: _Exchange, error: AwsError) -> None:
+        """The cluster never sees this request, so its audit log cannot record it."""
+        key_id = exchange.signature.key_id if exchange.signature else ""
+        self._log.warn(
+            "login_refused",
+            exchange.address,
+            address=exchange.address,
+            forwarded_for=exchange.request.headers.get("x-forwarded-for", ""),
+            # A caller who has swapped the id and the secret must not have the secret logged.
+            key_id=key_id if re.fullmatch("[0-9a-f]{16}|", key_id) else "(not a key id)",
+            reason=error.name,
+        )
 
     async def _authenticated(self, exchange: _Exchange) -> Signature:
         """Reads the body, unless the request is refused without it."""

@@ -1,6 +1,7 @@
 """What the HTTP side refuses before the cluster is asked, at a real socket."""
 
 import asyncio
+import json
 import socket
 from contextlib import aclosing, suppress
 
@@ -10,7 +11,7 @@ from hypothesis import strategies as st
 
 from streamlog.cli.web import server
 from streamlog.client import Client
-from streamlog.sqs import application
+from streamlog.sqs import application, log
 from streamlog.sqs.errors import AwsError
 from streamlog.sqs.keys import Keys, read_keys
 from streamlog.sqs.protocols import decode_form
@@ -124,6 +125,43 @@ async def test_with_keys_an_unsigned_request_is_refused(start, tmp_path):
     (file := tmp_path / "keys").touch(0o600)
     file.write_text(KEY)
     assert "MissingAuthenticationToken" in await rest(await start(file)(post(b"{}", JSON)))
+
+
+def signed_by(key_id):
+    scope = f"{key_id}/20260101/us-east-1/sqs/aws4_request"
+    parts = f"Credential={scope}, SignedHeaders=host;x-amz-date, Signature={'0' * 64}"
+    return f"Authorization: AWS4-HMAC-SHA256 {parts}\r\nX-Amz-Date: 20260101T000000Z\r\n"
+
+
+async def test_a_refused_signature_is_logged_with_its_address_and_without_secrets(
+    start, tmp_path, capsys
+):
+    (file := tmp_path / "keys").touch(0o600)
+    file.write_text(KEY)
+    send = start(file)
+    for headers in ("", signed_by(KEY[4:20]), signed_by(KEY[4:20]), signed_by(KEY)):
+        await rest(await send(post(b"", headers)))
+    lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
+    assert {(each["event"], each["address"]) for each in lines} == {("login_refused", "127.0.0.1")}
+    assert [(each["reason"], each.get("key_id")) for each in lines] == [
+        ("MissingAuthenticationToken", None),
+        ("RequestExpired", KEY[4:20]),
+        ("InvalidClientTokenId", "(not a key id)"),
+    ]
+
+
+def test_a_flood_neither_fills_the_log_nor_hides_another_address(capsys):
+    events = log.Log()
+    for number in range(1_000):
+        events.warn("login_refused", "one", key_id=str(number))
+    events.warn("login_refused", "other", address="other")
+    for number in range(1_000):
+        events.warn("login_refused", str(number), address=str(number))
+    events.flush()
+    lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
+    assert len(lines) <= log.DISTINCT_MAX + log.SOURCES_MAX + 2
+    assert any(each.get("address") == "other" for each in lines)
+    assert sum(each.get("repeated", 1) for each in lines) == 2_001
 
 
 def test_a_bad_line_of_the_keys_file_is_named_and_not_shown(tmp_path):

@@ -18,6 +18,8 @@ MESSAGE_BYTES_MAX: Final = 1 << 20
 VISIBILITY_S_MAX: Final = 12 * 3_600
 DELAY_S_MAX: Final = 900
 WAIT_S_MAX: Final = 20
+RECEIVE_COUNT: Final = 10
+"""The default of maxReceiveCount."""
 
 
 def _number(least: int, most: int) -> Rule:
@@ -57,9 +59,9 @@ def _dead_letter_target(value: str) -> str:
 
 def _redrive(value: str) -> str:
     if _dead_letter_target(value) and not whole_number(
-        parse_json(value).get("maxReceiveCount"), 1, 1_000
+        parse_json(value).get("maxReceiveCount", RECEIVE_COUNT), 1, 1_000
     ):
-        raise ValueError("It needs a maxReceiveCount from 1 to 1000")
+        raise ValueError("Its maxReceiveCount must be from 1 to 1000")
     return _object(value)
 
 
@@ -100,6 +102,7 @@ FIFO_QUEUE: Final[Mapping[str, Rule]] = {
 }
 TOPIC: Final[Mapping[str, Rule]] = {
     "DisplayName": str,
+    "MaximumMessageSize": _number(1_024, MESSAGE_BYTES_MAX),
     "Policy": _compact,
     "DeliveryPolicy": _object,
     "KmsMasterKeyId": str,

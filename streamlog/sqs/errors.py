@@ -21,6 +21,7 @@ _STATUS: Final = {
     "ResourceNotFound": 404,
     "ResourceNotFoundException": 404,
     "RequestEntityTooLarge": 413,
+    "RequestThrottled": 429,
     "InternalFailure": 500,
     "ServiceUnavailable": 503,
 }
@@ -45,8 +46,10 @@ _CODES: Final = {
     },
     "sns": {
         "AccessDenied": "AuthorizationError",
+        "InternalFailure": "InternalError",
         "InvalidParameterValue": "InvalidParameter",
         "MissingParameter": "InvalidParameter",
+        "OverLimit": "TopicLimitExceeded",
         "QueueDoesNotExist": "NotFound",
         "RequestThrottled": "Throttled",
     },

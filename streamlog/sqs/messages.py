@@ -12,6 +12,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from decimal import Decimal
 from hashlib import md5, sha256
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -31,6 +32,8 @@ _TYPE: Final = re.compile(r"(String|Number|Binary)(\.[ -~]{1,249})?")
 _NUMBER: Final = re.compile(
     r"[+-]?([0-9]{1,200}(\.[0-9]{0,200})?|\.[0-9]{1,200})([eE][+-]?[0-9]{1,3})?"
 )
+NUMBER_DIGITS_MAX: Final = 38
+_NUMBER_RANGE: Final = Decimal("1e-128"), Decimal("1e126")
 _TOKEN: Final = re.compile("[!-~]{1,128}")
 
 
@@ -141,16 +144,19 @@ def _is_name(name: str) -> bool:
     )
 
 
-def attributes_of(parameters: Parameters, most: int) -> dict[str, Attribute]:
-    """The MessageAttributes of a request. Raises AwsError."""
+def attributes_of(parameters: Parameters, most: int, bad_number: str) -> dict[str, Attribute]:
+    """Return the MessageAttributes of a request.
+
+    Raises AwsError. The two services name the error for a bad Number differently: it is `bad_number`.
+    """
     given = parameters.structure_map("MessageAttributes")
     if len(given) > most:
         why = f"Number of message attributes [{len(given)}] exceeds the allowed maximum [{most}]."
         raise AwsError("InvalidParameterValue", why)
-    return {name: _given_attribute(name, each) for name, each in given.items()}
+    return {name: _given_attribute(name, each, bad_number) for name, each in given.items()}
 
 
-def _given_attribute(name: str, given: Parameters) -> Attribute:
+def _given_attribute(name: str, given: Parameters, bad_number: str) -> Attribute:
     if not _is_name(name):
         why = (
             "Attribute name can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.)"
@@ -161,6 +167,9 @@ def _given_attribute(name: str, given: Parameters) -> Attribute:
         )
         why = f"The message attribute name '{name:.300}' is invalid. {why}"
         raise AwsError("InvalidParameterValue", why)
+    if given.texts("StringListValues") or given.texts("BinaryListValues"):
+        why = f"The message attribute '{name}' has a list of values, which is not supported."
+        raise AwsError("UnsupportedOperation", why)
     attribute = Attribute(given.text("DataType"), given.text("StringValue").encode())
     if attribute.is_binary:
         attribute = Attribute(attribute.type, b"")
@@ -177,11 +186,23 @@ def _given_attribute(name: str, given: Parameters) -> Attribute:
         why = f"must contain a non-empty value of type '{attribute.type}'"
     elif not (attribute.is_binary or as_text(attribute.value)):
         why = "has characters that XML does not allow"
-    elif attribute.type.startswith("Number") and not _NUMBER.fullmatch(attribute.text):
-        why = f"is no number: {attribute.text:.100}"
+    elif attribute.type.startswith("Number") and not _is_number(attribute.text):
+        raise AwsError(
+            bad_number,
+            f"The message attribute '{name}' is no number: {attribute.text:.100}. A number is 0, or has"
+            f" up to {NUMBER_DIGITS_MAX} significant digits and a magnitude from 1e-128 to 1e126.",
+        )
     else:
         return attribute
     raise AwsError("InvalidParameterValue", f"The message attribute '{name}' {why}.")
+
+
+def _is_number(text: str) -> bool:
+    if not _NUMBER.fullmatch(text):
+        return False
+    number, (least, most) = Decimal(text).copy_abs(), _NUMBER_RANGE
+    digits = "".join(map(str, number.as_tuple().digits)).strip("0")
+    return not number or (len(digits) <= NUMBER_DIGITS_MAX and least <= number <= most)
 
 
 def token_of(parameters: Parameters, name: str) -> str:

@@ -19,6 +19,10 @@ class Parameters:
     def __init__(self, values: Mapping[str, Any]) -> None:
         self._values = values
 
+    def has(self, name: str) -> bool:
+        """Return whether the request names the parameter at all, even with an empty value."""
+        return self._values.get(name) is not None
+
     def text(self, name: str) -> str:
         """Empty if it is absent."""
         return _text(name, self._get(name, str))

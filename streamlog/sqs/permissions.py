@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -75,6 +76,9 @@ async def _add_permission(call: Call) -> Result:
         raise missing("Actions" if call.service == SQS else "ActionName")
     if not accounts:
         raise invalid("PrincipalId", accounts, "Unable to verify")
+    if call.service == SQS and not re.fullmatch("[A-Za-z0-9_-]{1,80}", given.text("Label")):
+        why = "It may have 1 to 80 letters, digits, hyphens and underscores"
+        raise invalid("Label", given.text("Label"), why)
     if was_there:
         raise invalid("Label", given.text("Label"), "Already exists")
     if call.service == SQS:

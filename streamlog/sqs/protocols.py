@@ -35,6 +35,14 @@ _SQS_MAPS: Final = {
     "Tag": "Key",
 }
 """With what their keys are called."""
+_SQS_LISTS: Final = (
+    "ActionName",
+    "AttributeName",
+    "AWSAccountId",
+    "MessageAttributeName",
+    "MessageSystemAttributeName",
+    "TagKey",
+)
 _SQS_ELEMENTS: Final = {
     "queueUrls": "QueueUrl",
     "Successful": "{}ResultEntry",
@@ -84,14 +92,19 @@ def _structure(tree: dict[str, Any]) -> dict[str, Any]:
             found[f"{name}s"] = _pairs([branch] if is_one else _numbered(branch))
         elif isinstance(branch, str):
             found[name] = branch
+            if name in _SQS_LISTS:  # The number of a single element may be left out.
+                found.setdefault(_plural(name), [branch])
         elif "entry" in branch:
             found[name] = _pairs(_numbered(branch["entry"]))
         elif "member" in branch:
             found[name] = _numbered(branch["member"])
         else:
-            plural = "Actions" if name == "ActionName" else f"{name}s"
-            found["Entries" if name.endswith("RequestEntry") else plural] = _numbered(branch)
+            found["Entries" if name.endswith("RequestEntry") else _plural(name)] = _numbered(branch)
     return found
+
+
+def _plural(name: str) -> str:
+    return "Actions" if name == "ActionName" else f"{name}s"
 
 
 def _numbered(branch: Any) -> list[Any]:

@@ -9,6 +9,7 @@ Only a subscription of an earlier release, which has no owner, still gets its co
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
@@ -23,11 +24,10 @@ from streamlog.sqs.messages import Message, attributes_of, token_of
 from streamlog.sqs.notifications import RECIPIENTS, TOPIC_ARN, Notification, deliver, in_steps
 from streamlog.sqs.parameters import Parameters, parse_json
 from streamlog.sqs.protocols import Result
-from streamlog.sqs.resources import SNS, SQS, Resource
+from streamlog.sqs.resources import SNS, SQS, Resource, topic_message_bytes
 from streamlog.sqs.store import CALLS_AT_ONCE, Sent, now_ms
 from streamlog.sqs.subscription_labels import Subscription, subscriptions_of
 
-MESSAGE_BYTES_MAX: Final = 256 << 10
 ATTRIBUTES_MAX: Final = 200
 """A record has 255 headers."""
 THREAD_BYTES: Final = 16 << 10
@@ -87,9 +87,10 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
     if topic.is_fifo:
         system[_ID] = token_of(given, _ID) or sha256(body).hexdigest()
     group = token_of(given, "MessageGroupId").encode()
-    message = Message(body, attributes_of(given, ATTRIBUTES_MAX), group, system)
-    if message.size_bytes > MESSAGE_BYTES_MAX:
-        why = f"Message too long: {message.size_bytes} bytes, allowed are {MESSAGE_BYTES_MAX}"
+    attributes = attributes_of(given, ATTRIBUTES_MAX, "ParameterValueInvalid")
+    message = Message(body, attributes, group, system)
+    if message.size_bytes > (most := topic_message_bytes(topic)):
+        why = f"Message too long: {message.size_bytes} bytes, allowed are {most}"
         raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
     if not (structure := given.text("MessageStructure")):
         return message
@@ -98,7 +99,9 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
     if not isinstance(texts := parse_json(body), dict) or not isinstance(texts.get("default"), str):
         raise invalid("Message", body.decode(), 'It must be a JSON object with a string "default"')
     chosen = SQS if isinstance(texts.get(SQS), str) else "default"
-    return replace(message, body=Parameters(texts).required(chosen).encode())
+    if len(json.loads(body, object_pairs_hook=list)) > len(texts):
+        raise invalid("Message", body.decode(), "It must not have a key twice")
+    return replace(message, body=Parameters(texts).text(chosen).encode())
 
 
 async def _publish_all(
@@ -190,7 +193,7 @@ async def _publish_batch(call: Call) -> Result:
     topic, entries = await call.topic(), call.entries("PublishBatchRequestEntries")
     for each in entries.values():
         _check_type(topic, each)
-    check_batch_size(entries, "Message", MESSAGE_BYTES_MAX)
+    check_batch_size(entries, "Message", topic_message_bytes(topic))
     return await call.batch(
         entries, partial(_message, call, topic), partial(_publish_all, call, topic)
     )

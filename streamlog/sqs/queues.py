@@ -103,10 +103,18 @@ async def _given(call: Call, name: str) -> dict[str, str]:
         elif not _allows(target, name):
             why = "The RedriveAllowPolicy of the dead-letter queue does not allow this queue"
         else:
-            count = int(policy["maxReceiveCount"])
+            count = int(policy.get("maxReceiveCount", attributes.RECEIVE_COUNT))
             return {**given, "RedrivePolicy": _redrive_policy(call, target.name, count)}
         raise invalid("RedrivePolicy", given["RedrivePolicy"], why)
     return given
+
+
+def _check_throughput(present: Mapping[str, str], given: Mapping[str, str]) -> None:
+    names = "FifoThroughputLimit", "DeduplicationScope"
+    limit, scope = ({**present, **given}.get(name) for name in names)
+    if given.keys() & names and limit == "perMessageGroupId" and scope != "messageGroup":
+        why = "FifoThroughputLimit can be perMessageGroupId only if DeduplicationScope is messageGroup."
+        raise AwsError("InvalidAttributeValue", why)
 
 
 def _allows(target: Resource, source: str) -> bool:
@@ -146,6 +154,7 @@ async def _create_queue(call: Call) -> Result:
     given = await _given(call, name)
     tags = _tags(name, {}, call.parameters.text_map("tags") or call.parameters.text_map("Tags"))
     if (queue := await call.store.find(SQS, name)) is None:
+        _check_throughput({}, given)
         labels, settings = _stored(given)
         settings = {**_SETTINGS, "order": "key" if name.endswith(".fifo") else "none", **settings}
         retention_s = int(given.get(_RETENTION, _DEFAULTS[_RETENTION]))
@@ -162,7 +171,10 @@ async def _create_queue(call: Call) -> Result:
 
 async def _set_queue_attributes(call: Call) -> Result:
     queue = await call.queue()
+    if not call.parameters.has("Attributes"):
+        raise missing("Attributes")
     given = await _given(call, queue.name)
+    _check_throughput(queue.labels(ATTRIBUTE), given)
     labels, settings = _stored(given)
     labels = {**labels, **await call.store.scope_labels(queue, given)}
     before_s = number(queue, _RETENTION)

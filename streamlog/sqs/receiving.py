@@ -27,6 +27,7 @@ from streamlog.sqs.messages import (
     md5_of,
     md5_of_attributes,
     stored,
+    token_of,
 )
 from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
@@ -119,6 +120,7 @@ async def _receive_message(call: Call) -> Result:
         wait_s = number(queue, "ReceiveMessageWaitTimeSeconds")
     if (lease_s := given.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
         lease_s = config_of(queue).lease_ms // 1_000
+    token_of(given, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
     system = {*given.texts("AttributeNames"), *given.texts("MessageSystemAttributeNames")}
     wanted = {*given.texts("MessageAttributeNames")}
     # A poll whose caller has left would take the next message, and hide it for nobody.

@@ -19,6 +19,8 @@ ACCOUNT: Final = "123456789012"
 SQS: Final = "sqs"
 SNS: Final = "sns"
 STORED_NAME_MAX: Final = 200
+TOPIC_MESSAGE_BYTES: Final = 256 << 10
+"""The default MaximumMessageSize of a topic."""
 NAME: Final = "name"
 ATTRIBUTE: Final = "attribute."
 TAG: Final = "tag."
@@ -66,6 +68,11 @@ class Resource:
     def attribute(self, name: str) -> str:
         """Empty unless it was set."""
         return self.description.labels.get(ATTRIBUTE + name, "")
+
+
+def topic_message_bytes(topic: Resource) -> int:
+    """Return the most bytes that a message, or a batch of messages, may have in an SNS topic."""
+    return whole_number(topic.attribute("MaximumMessageSize"), 1, 1 << 20) or TOPIC_MESSAGE_BYTES
 
 
 def topic_binding(name: str) -> Binding:

@@ -57,14 +57,17 @@ def _message(call: Call, queue: Resource, given: Parameters) -> Delayed:
     body, system = text.encode(), {"SenderId": call.key_id}
     for name, each in given.structure_map("MessageSystemAttributes").items():
         system[TRACE] = each.required("StringValue")
-        if name != TRACE or len(system[TRACE].encode()) > TRACE_BYTES_MAX:
-            why = f"Only {TRACE} is allowed, with up to {TRACE_BYTES_MAX} bytes"
+        if (name, each.text("DataType")) != (TRACE, "String") or len(
+            system[TRACE].encode()
+        ) > TRACE_BYTES_MAX:
+            why = f"Only {TRACE} is allowed, of the type String and with up to {TRACE_BYTES_MAX} bytes"
             raise invalid("MessageSystemAttributes", name, why)
     if queue.is_fifo:
         name = "MessageDeduplicationId"
         system[name] = token_of(given, name) or sha256(body).hexdigest()
     group = token_of(given, "MessageGroupId").encode()
-    message = Message(body, attributes_of(given, ATTRIBUTES_MAX), group, system)
+    attributes = attributes_of(given, ATTRIBUTES_MAX, "InvalidParameterValue")
+    message = Message(body, attributes, group, system)
     if message.size_bytes > (most := number(queue, "MaximumMessageSize")):
         why = f"One or more parameters are invalid. Reason: Message must be shorter than {most} bytes."
         raise AwsError("InvalidParameterValue", why)

@@ -7,7 +7,7 @@ topic and to send to its queues. `subscription_labels` says how it is stored.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -17,7 +17,16 @@ from streamlog.sqs.call import Action, Call
 from streamlog.sqs.errors import AwsError, invalid
 from streamlog.sqs.messages import derived_id
 from streamlog.sqs.protocols import Result
-from streamlog.sqs.resources import ACCOUNT, SNS, SQS, Labels, Resource, name_in_arn
+from streamlog.sqs.resources import (
+    ACCOUNT,
+    SNS,
+    SQS,
+    TOPIC_MESSAGE_BYTES,
+    Labels,
+    Resource,
+    name_in_arn,
+    topic_message_bytes,
+)
 from streamlog.sqs.subscription_labels import (
     Subscription,
     leftovers,
@@ -29,6 +38,7 @@ from streamlog.sqs.subscription_labels import (
 PAGE: Final = 100
 PENDING: Final = ("http", "https", "email", "email-json")
 """Protocols whose subscriptions wait for a confirmation, for which the gateway never asks."""
+LARGE_TOPIC_SUBSCRIPTIONS_MAX: Final = 100
 LABEL_BYTES: Final = 48 << 10
 """The room for a topic's labels that one user may fill. With its reserve, it fits a definition."""
 _FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION)
@@ -62,6 +72,19 @@ def _check_endpoint(topic: Resource, protocol: str, endpoint: str) -> None:
             "InvalidParameter",
             "Invalid parameter: Invalid parameter: Endpoint Reason: FIFO SQS Queues can not be"
             " subscribed to standard SNS topics",
+        )
+
+
+def check_large_messages(message_bytes: int, subscriptions: Collection[Subscription]) -> None:
+    """Raise AwsError unless a topic with these subscriptions may have this MaximumMessageSize."""
+    is_unfit = any(each.is_pending for each in subscriptions)
+    if message_bytes > TOPIC_MESSAGE_BYTES and (
+        is_unfit or len(subscriptions) > LARGE_TOPIC_SUBSCRIPTIONS_MAX
+    ):
+        raise AwsError(
+            "InvalidParameter",
+            f"Invalid parameter: A topic with a MaximumMessageSize above {TOPIC_MESSAGE_BYTES} may have"
+            f" up to {LARGE_TOPIC_SUBSCRIPTIONS_MAX} subscriptions, all with the protocol sqs",
         )
 
 
@@ -123,6 +146,7 @@ async def _subscribe(call: Call) -> Result:
     if owned != present:
         _check_room(topic, owned, "SubscriptionLimitExceeded")
         if present is None:
+            check_large_messages(topic_message_bytes(topic), [*every.values(), owned])
             owned = replace(owned, position=await call.store.offset(topic))
         fields = {} if present else owned.field_labels(_FIELDS)
         await call.store.alter(

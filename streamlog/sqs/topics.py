@@ -8,7 +8,7 @@ from typing import Final
 
 from streamlog.sqs import attributes
 from streamlog.sqs.call import Action, Call, tag_labels
-from streamlog.sqs.errors import AwsError, invalid
+from streamlog.sqs.errors import AwsError, invalid, missing
 from streamlog.sqs.permissions import default_topic_policy
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.resources import (
@@ -25,7 +25,7 @@ from streamlog.sqs.resources import (
     topic_binding,
 )
 from streamlog.sqs.subscription_labels import subscriptions_of
-from streamlog.sqs.subscriptions import PAGE
+from streamlog.sqs.subscriptions import PAGE, check_large_messages
 
 RETENTION_S: Final = 86_400
 _NAMES: Final = (
@@ -111,6 +111,7 @@ async def _set_topic_attributes(call: Call) -> Result:
     if name == "FifoTopic":
         raise invalid("AttributeName", name, "The type of a topic can not be changed")
     given = _checked(topic.name, {name: call.parameters.text("AttributeValue")})
+    check_large_messages(int(given.get("MaximumMessageSize", 0)), subscriptions_of(topic).values())
     await call.store.alter(topic, {**_labels(given), **await call.store.scope_labels(topic, given)})
     return {}
 
@@ -124,6 +125,8 @@ async def _tagged(call: Call) -> Resource:
 
 async def _tag_resource(call: Call) -> Result:
     topic = await _tagged(call)
+    if not call.parameters.has("Tags"):
+        raise missing("Tags")
     await call.store.alter(topic, _tags(call, topic.labels(TAG)))
     return {}
 

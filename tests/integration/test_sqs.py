@@ -605,6 +605,57 @@ def test_other_protocols_are_refused_or_stay_pending_and_are_never_called(sns):
             listener.accept()
 
 
+def test_a_topic_has_a_maximum_message_size(make, sns):
+    def set_size(size):
+        given = {"AttributeName": "MaximumMessageSize", "AttributeValue": str(size)}
+        sns[0].set_topic_attributes(TopicArn=topic, **given)
+
+    attributes, body = {"MaximumMessageSize": str(1 << 20)}, "x" * (1 << 20)
+    topic = sns[0].create_topic(Name=uuid4().hex, Attributes=attributes)["TopicArn"]
+    subscribe(sns[0], topic, queue := make())
+    sns[0].publish(TopicArn=topic, Message=body)
+    assert json.loads(queue.take()[0]["Body"])["Message"] == body
+    mail = {"TopicArn": topic, "Protocol": "email", "Endpoint": "a@example.invalid"}
+    refused("InvalidParameter", sns[0].subscribe, **mail)
+    set_size(1_024)
+    refused("InvalidParameter", sns[1].publish, TopicArn=topic, Message=body[:1_025])
+    entries = [{"Id": n, "Message": body[:600]} for n in "ab"]
+    batch = {"TopicArn": topic, "PublishBatchRequestEntries": entries}
+    refused("BatchRequestTooLong", sns[1].publish_batch, **batch)
+    sns[0].subscribe(**mail)
+    refused("InvalidParameter", set_size, size=1 << 20)
+
+
+def test_parameters_have_the_limits_and_defaults_that_aws_documents(make, sns):
+    def number(text):
+        return {"MessageAttributes": {"n": {"DataType": "Number", "StringValue": text}}}
+
+    queue, topic = make(), sns[0].create_topic(Name=uuid4().hex)["TopicArn"]
+    for text in ("-" + "9" * 38, "1e126", "1E-128", "0", "1." + "0" * 50):
+        queue.send("x", **number(text))
+    for text in ("1" * 39, "1.1e126", "-9e-129"):
+        refused("InvalidParameterValue", queue.send, body="x", **number(text))
+        refused(
+            "ParameterValueInvalid", sns[0].publish, TopicArn=topic, Message="x", **number(text)
+        )
+    lists = {"a": {"DataType": "String", "StringValue": "x", "StringListValues": ["y"]}}
+    unsupported = "AWS.SimpleQueueService.UnsupportedOperation"
+    refused(unsupported, queue.send, body="x", MessageAttributes=lists)
+    trace = {"AWSTraceHeader": {"DataType": "Number", "StringValue": "1"}}
+    refused("InvalidParameterValue", queue.send, body="x", MessageSystemAttributes=trace)
+    refused("InvalidParameterValue", queue.now, ReceiveRequestAttemptId="x" * 129)
+    grant = {"AWSAccountIds": ["1"], "Actions": ["*"]}
+    refused("InvalidParameterValue", queue.add_permission, Label="a b", **grant)
+    refused("InvalidAttributeValue", make, fifo=True, FifoThroughputLimit="perMessageGroupId")
+    source = make(RedrivePolicy=json.dumps({"deadLetterTargetArn": queue.arn}))
+    told = source.get_queue_attributes(AttributeNames=["RedrivePolicy"])["Attributes"]
+    assert json.loads(told["RedrivePolicy"])["maxReceiveCount"] == 10
+    by_protocol = {"TopicArn": topic, "MessageStructure": "json"}
+    sns[0].publish(Message='{"default": "x", "sqs": ""}', **by_protocol)
+    twice = '{"default": "x", "default": "y"}'
+    refused("InvalidParameter", sns[0].publish, Message=twice, **by_protocol)
+
+
 def test_the_password_of_an_endpoint_is_neither_shown_nor_stored(sns, native):
     def labels():
         return str(native.admin().describe_queue(f"sns.{name}").labels)

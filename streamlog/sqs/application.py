@@ -7,6 +7,7 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 from uuid import uuid4
 
@@ -16,6 +17,7 @@ from starlette.types import Receive, Scope, Send
 
 from streamlog.client import ClientError
 from streamlog.client.tasks import Tasks
+from streamlog.model.shares import ANONYMOUS, Shares
 from streamlog.sqs import (
     move_tasks,
     permissions,
@@ -38,11 +40,15 @@ from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.resources import ACCOUNT, SNS, SQS
 from streamlog.sqs.signatures import Signature, Signed
+from streamlog.sqs.store import Store
 
 BODY_BYTES_MAX: Final = 4 << 20
 """A message of 1 MiB grows up to threefold in a form or in JSON."""
 HELD_BYTES_MAX: Final = 256 << 20
-"""Of the bodies of all requests that are open."""
+"""The limit for the bodies of all requests in progress, which users share."""
+SMALL_BODY_BYTES: Final = 16 << 10
+"""With keys, this much of a body is not counted. The limit on connections bounds it."""
+CONNECTIONS_MAX: Final = 4_096
 THREAD_BYTES: Final = 64 << 10
 """A larger form is decoded off the event loop."""
 _REFUSALS: Final = (
@@ -81,6 +87,8 @@ class _Exchange:
     def __init__(self, request: Request) -> None:
         self.request, self.body = request, bytearray()
         self.signature = signatures.parse(request.headers.get("authorization", ""))
+        self.account, self.charged_bytes = ANONYMOUS, 0
+        """Whose share of the memory holds the body, and how much of it."""
         self.address = request.client.host if request.client else ""
         self.target = request.headers.get("x-amz-target", "")
         signed_for = self.signature.service if self.signature else ""
@@ -96,7 +104,7 @@ class _Exchange:
 class Application:
     """Of one gateway; it follows the file of keys until `aclose`."""
 
-    def __init__(self, keys: Keys) -> None:
+    def __init__(self, keys: Keys, connections_max: int = CONNECTIONS_MAX) -> None:
         report = asyncio.get_running_loop().call_exception_handler
         self._keys = keys
         self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
@@ -104,7 +112,10 @@ class Application:
         self._fan_out = FanOut(keys, self._tasks, self._log)
         for task in (keys.follow(), self._log.flush_forever(), self._fan_out.sweep_forever()):
             self._tasks.start(task)
-        self._held_bytes = 0
+        self._memory = Shares(HELD_BYTES_MAX)
+        # A request in progress, such as a long poll, keeps its connection. Even with the reserve,
+        # some connections must be left over, so that a new caller can be told from the others.
+        self._requests = Shares(connections_max * 3 // 4 if keys.are_checked else connections_max)
         self.stopping = asyncio.Event()
         """When it is set, long polls are answered at once."""
 
@@ -131,21 +142,31 @@ class Application:
             await exchange.response(defect)(scope, receive, send)
             raise
         finally:
-            self._held_bytes -= len(exchange.body)
+            self._memory.give(exchange.account, exchange.charged_bytes)
         await response(scope, receive, send)
 
     async def _answer(self, exchange: _Exchange) -> Result:
-        request = exchange.request
         try:
             signature = await self._authenticated(exchange)
         except AwsError as error:
             if error.name in _REFUSALS:
                 self._log_refusal(exchange, error)
             raise
+        store = self._keys.store(signature.key_id)
+        user = await store.identify() if self._keys.are_checked else ANONYMOUS
+        self._charge(exchange, user)
+        if not self._requests.fits(user):
+            why = f"The gateway has too many requests in progress{self._requests.explain(user)}."
+            raise AwsError("RequestThrottled", why)
+        with self._requests.holding(user):
+            return await self._carry_out(exchange, signature, store)
+
+    async def _carry_out(self, exchange: _Exchange, signature: Signature, store: Store) -> Result:
+        request = exchange.request
         if exchange.target:
             values = protocols.decode_json(bytes(exchange.body))
         else:
-            values = await _form(request.scope["query_string"] + b"&" + exchange.body)
+            values = await _form(store, request.scope["query_string"] + b"&" + exchange.body)
             exchange.action = Parameters(values).text("Action")
             exchange.service = protocols.VERSIONS.get(
                 Parameters(values).text("Version"), exchange.service
@@ -163,7 +184,7 @@ class Application:
             service,
             action,
             Parameters(values),
-            self._keys.store(signature.key_id),
+            store,
             key_id=signature.key_id[:128] or ACCOUNT,
             region=signature.region,
             origin=_origin(request),
@@ -196,7 +217,7 @@ class Application:
             if request.method != "POST" or "origin" in request.headers:
                 why = "Without signatures, the gateway takes only POST, and nothing from browsers."
                 raise AwsError("AccessDenied", why)
-            await self._read(exchange)
+            await self._read(exchange, ANONYMOUS)
             return signature or _ANYBODY
         if signature is None:
             name = (
@@ -208,28 +229,39 @@ class Application:
                 name, "Sign the request with Signature Version 4, in the header Authorization."
             )
         secret, scope = self._keys.secret(signature.key_id), request.scope
-        await self._read(exchange)
+        # Anyone can name a key. Until the signature is checked, that must not use its user's share.
+        claimed = self._keys.store(signature.key_id).user or signature.key_id
+        await self._read(exchange, f"{claimed} at {exchange.address}")
         parts = scope["raw_path"], scope["query_string"], scope["headers"], bytes(exchange.body)
         signatures.verify(signature, Signed(request.method, *parts), secret, time.time())
         return signature
 
-    async def _read(self, exchange: _Exchange) -> None:
+    async def _read(self, exchange: _Exchange, account: str) -> None:
         async for chunk in exchange.request.stream():
             if len(exchange.body) + len(chunk) > BODY_BYTES_MAX:
                 raise AwsError(
                     "RequestEntityTooLarge", f"A request may have {BODY_BYTES_MAX} bytes."
                 )
-            if self._held_bytes + len(chunk) > HELD_BYTES_MAX:
+            exchange.body += chunk
+            self._charge(exchange, account)
+
+    def _charge(self, exchange: _Exchange, account: str) -> None:
+        """Count the body as it is now against an account. Raises AwsError if it does not fit."""
+        self._memory.give(exchange.account, exchange.charged_bytes)
+        exchange.account, exchange.charged_bytes = account, 0
+        size_bytes = len(exchange.body) - (SMALL_BODY_BYTES if self._keys.are_checked else 0)
+        if size_bytes > 0:
+            if not self._memory.fits(account, size_bytes):
                 raise AwsError(
                     "ServiceUnavailable", "The gateway holds too many requests; try again."
                 )
-            exchange.body += chunk
-            self._held_bytes += len(chunk)
+            self._memory.take(account, size_bytes)
+            exchange.charged_bytes = size_bytes
 
 
-async def _form(form: bytes) -> dict[str, Any]:
+async def _form(store: Store, form: bytes) -> dict[str, Any]:
     if len(form) > THREAD_BYTES:
-        return await asyncio.to_thread(protocols.decode_form, form)
+        return await store.in_thread(partial(protocols.decode_form, form))
     return protocols.decode_form(form)
 
 

@@ -9,7 +9,6 @@ import operator
 import re
 from collections.abc import Callable, Iterator, Mapping
 from fnmatch import translate
-from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from math import prod
 from typing import Any, Final, NamedTuple
@@ -41,7 +40,6 @@ class _Policy(NamedTuple):
     combinations: int
 
 
-@lru_cache(maxsize=1_024)
 def compiled(text: str, *, on_body: bool) -> Test:
     """Whether a parsed body, or `values_of` the attributes, pass. Raises AwsError."""
     policy = _policy(parse_json(text), on_body, level=1, depth=1)

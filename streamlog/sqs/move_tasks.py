@@ -16,6 +16,7 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping
+from contextlib import ExitStack
 from dataclasses import replace
 from itertools import groupby
 from typing import Any, Final
@@ -81,10 +82,12 @@ class _Move:
         self._task.update(changes, reported_ms=now_ms())
         await self._store.alter(self._source, {_TASK + self.id: json.dumps(self._task)})
 
-    async def run(self) -> None:
+    async def run(self, share: ExitStack) -> None:
+        """Move the messages, give back the user's `share` of the running tasks, and report."""
         end = {"Status": "FAILED", "FailureReason": _STOPPED}
         try:
-            end = {"Status": await self._move_all()}
+            with share:
+                end = {"Status": await self._move_all()}
         except (AwsError, ClientError) as error:
             told = as_aws_error(error)
             end["FailureReason"] = f"{told.code(SQS)}: {told.message:.300}"
@@ -213,8 +216,14 @@ async def _start(call: Call) -> Result:
     if old := [prefix + id_ for id_ in [*tasks][KEPT - 1 :] for prefix in (_TASK, _CANCEL)]:
         await call.store.alter(source, dict.fromkeys(old))
     move = _Move(call, source, origins, task, await call.store.offset(source))
-    await move.report()
-    call.tasks.start(move.run())
+    running, user = call.moves.running, await call.store.identify()
+    if not running.fits(user):
+        why = f"The gateway runs {running.used} move tasks{running.explain(user)}. Wait for one to end."
+        raise AwsError("RequestThrottled", why)
+    with ExitStack() as share:
+        share.enter_context(running.holding(user))
+        await move.report()
+        call.tasks.start(move.run(share.pop_all()))
     return {"TaskHandle": f"{source.name}:{move.id}"}
 
 

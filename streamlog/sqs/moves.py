@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from streamlog.model.shares import Shares
+
+RUNNING_MAX: Final = 100
 UNSAVED_MAX: Final = 1_000
 
 
@@ -11,6 +14,7 @@ class Moves:
     """The move tasks of one gateway."""
 
     def __init__(self) -> None:
+        self.running = Shares(RUNNING_MAX)
         self.unsaved: dict[tuple[str, str], str] = {}
         """Final reports by queue and task id, of tasks whose user was no longer allowed to store them."""
 

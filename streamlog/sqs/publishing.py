@@ -25,7 +25,7 @@ from streamlog.sqs.notifications import RECIPIENTS, TOPIC_ARN, Notification, del
 from streamlog.sqs.parameters import Parameters, parse_json
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.resources import SNS, SQS, Resource, topic_message_bytes
-from streamlog.sqs.store import CALLS_AT_ONCE, Sent, now_ms
+from streamlog.sqs.store import CALLS_AT_ONCE, Sent, Store, now_ms
 from streamlog.sqs.subscription_labels import Subscription, subscriptions_of
 
 ATTRIBUTES_MAX: Final = 200
@@ -40,13 +40,14 @@ class _Filtered:
     """A message as filter policies see it. Each view is computed at most once."""
 
     message: Message
+    store: Store
 
     def passes(self, subscription: Subscription) -> bool:
         """A policy that a native client has made invalid passes nothing."""
         if not (text := subscription.fields.get("FilterPolicy")):
             return True
         try:
-            test = filter_policy.compiled(text, on_body=subscription.filters_body)
+            test = self.store.compiled_filter(text, on_body=subscription.filters_body)
         except AwsError:
             return False
         return test(self._body if subscription.filters_body else self._attributes)
@@ -108,7 +109,7 @@ async def _publish_all(
     call: Call, topic: Resource, messages: list[Message]
 ) -> list[Result | Failure]:
     confirmed = [each for each in subscriptions_of(topic).values() if not each.is_pending]
-    chosen = await _recipients(messages, confirmed)
+    chosen = await _recipients(call.store, messages, confirmed)
     direct = {
         each.id: each
         for each in confirmed
@@ -136,15 +137,15 @@ async def _publish_all(
 
 
 async def _recipients(
-    messages: list[Message], subscriptions: list[Subscription]
+    store: Store, messages: list[Message], subscriptions: list[Subscription]
 ) -> list[list[Subscription]]:
     """Return, for each message, the subscriptions whose filter policies it passes."""
 
     def choose() -> list[list[Subscription]]:
-        return [list(filter(_Filtered(each).passes, subscriptions)) for each in messages]
+        return [list(filter(_Filtered(each, store).passes, subscriptions)) for each in messages]
 
     is_large = sum(each.size_bytes for each in messages) > THREAD_BYTES
-    return await asyncio.to_thread(choose) if is_large else choose()
+    return await store.in_thread(choose) if is_large else choose()
 
 
 async def _deliver_directly(

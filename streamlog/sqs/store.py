@@ -9,7 +9,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final, NamedTuple, TypeVar
 from uuid import uuid4
 
@@ -22,7 +22,7 @@ from streamlog.client.errors import (
 )
 from streamlog.client.queues.receipts import Delivery, Receipts
 from streamlog.model.errors import Reason
-from streamlog.sqs import deduplication
+from streamlog.sqs import deduplication, filter_policy
 from streamlog.sqs.messages import Message, derived_id
 from streamlog.sqs.parameters import whole_number
 from streamlog.sqs.resources import SQS, STORED_NAME_MAX, Labels, Resource, is_name, stored_name
@@ -30,6 +30,7 @@ from streamlog.sqs.subscription_labels import PROOF_CHARACTERS
 
 CACHE_S: Final = 1.0
 CACHED_MAX: Final = 4_096
+FILTERS_MAX: Final = 1_024
 CALLS_AT_ONCE: Final = 50
 POLLS_MAX: Final = 900
 """Of one client. A connection carries 1,000 calls at a time, and further ones would wait."""
@@ -72,6 +73,9 @@ class Store:
         self.refused_until_s = 0.0
         self.deliveries = asyncio.Semaphore(CALLS_AT_ONCE)
         """Bounds the subscriptions that are served at the same time, and so their memory."""
+        self.compiled_filter = lru_cache(FILTERS_MAX)(filter_policy.compiled)
+        """Each key has its own caches, so that no user can empty those of another."""
+        self._thread = asyncio.Lock()
         self._reads: dict[tuple[str, int, int], asyncio.Task[_Read | ClientError]] = {}
         self._may_send: dict[str, tuple[float, bool]] = {}
         self._connect, self._client = connect, (client := connect())
@@ -86,6 +90,11 @@ class Store:
         for each in (self._client, *self._polls):
             with suppress(ClientError):
                 await each.close(0)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run a long computation off the event loop. A key uses one of the shared threads at a time."""
+        async with self._thread:
+            return await asyncio.to_thread(work)
 
     async def identify(self) -> str:
         """Return the principal of this store's login, or an empty text if it has none."""

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -15,8 +15,6 @@ from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
 from streamlog.cli.web.endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
-
-CONNECTIONS_MAX: Final = 4_096
 
 
 def sqs(
@@ -71,7 +69,7 @@ async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> 
     from streamlog.cli.web.server import serving
     from streamlog.client import Client, Security
     from streamlog.host.process import TooFewDescriptors, reserve_descriptors
-    from streamlog.sqs.application import Application
+    from streamlog.sqs.application import CONNECTIONS_MAX, Application
     from streamlog.sqs.keys import Keys
 
     def connect(key: str | None) -> Client:
@@ -87,7 +85,10 @@ async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> 
         connections_max = min(CONNECTIONS_MAX, reserve_descriptors(open_files=0))
     except TooFewDescriptors as error:
         raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
-    async with aclosing(Keys(keys_file, connect)) as keys, aclosing(Application(keys)) as gateway:
+    async with (
+        aclosing(Keys(keys_file, connect)) as keys,
+        aclosing(Application(keys, connections_max)) as gateway,
+    ):
         await keys.try_cluster()
         with endpoint.listen() as listener:
             url, checked = endpoint.url(listener), "checked" if keys_file else "not checked"

@@ -7,6 +7,7 @@ import logging
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
@@ -36,10 +37,14 @@ class _Connection(H11Protocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
         self._address = self.client[0] if self.client else ""
-        self._allow(REQUEST_S if self.shares.fits(self._address) else 0)
+        self._idle_since = self.loop.time()
+        self._allow(REQUEST_S)
+        if not self.shares.fits(self._address):
+            self._make_room()
         self.shares.take(self._address)
 
     def on_response_complete(self) -> None:
+        self._idle_since = self.loop.time()
         self._allow(KEEP_ALIVE_S + REQUEST_S)
         super().on_response_complete()
 
@@ -54,9 +59,28 @@ class _Connection(H11Protocol):
             self._deadline.cancel()
         self._deadline = self.loop.call_later(seconds, self._overdue)
 
-    def _overdue(self) -> None:
+    def _make_room(self) -> None:
+        """Close the longest idle connection of this address, which is this one if all others are busy.
+
+        Behind a proxy all users have one address, so one user's idle connections must not stay.
+        """
+        others = (each for each in self.connections if isinstance(each, _Connection))
+        idle = (each for each in others if each.is_idle_from(self._address))
+        min(idle, key=attrgetter("_idle_since"), default=self).transport.abort()
+
+    def is_idle_from(self, address: str) -> bool:
+        """Return whether it is an open connection from this address that is not being served."""
+        is_open = self._address == address and not self.transport.is_closing()
+        return is_open and not self._is_being_served()
+
+    def _is_being_served(self) -> bool:
         cycle = self.cycle
-        if cycle and not (cycle.more_body or cycle.response_complete or self.flow.write_paused):
+        return bool(cycle) and not (
+            cycle.more_body or cycle.response_complete or self.flow.write_paused
+        )
+
+    def _overdue(self) -> None:
+        if self._is_being_served():
             self._allow(REQUEST_S)  # It is the application's turn.
         else:
             self.transport.abort()

@@ -113,12 +113,31 @@ async def test_a_slow_answer_is_not(start, monkeypatch):
     assert "42" in await rest(await start()(post(b"{}", JSON)))
 
 
-async def test_connections_are_bounded(start, monkeypatch):
+async def test_idle_connections_make_room_for_a_new_caller(start, monkeypatch):
     monkeypatch.setattr(server, "REQUEST_S", 2 * PATIENCE_S)
+    send = start(connections_max=2)
+    health = b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n"
+    await (oldest := await send(health)).readuntil(b"ok\n")
+    await send(post(b"unfinished")[:-1])
+    assert "MissingAction" in await rest(await send(post(b"")))
+    assert await rest(oldest) == ""
+
+
+async def test_connections_that_are_being_served_stay_and_are_bounded(start, monkeypatch):
+    async def slow(_):
+        began.set()
+        await may_end.wait()
+        return {"Answer": 42}
+
+    began, may_end = asyncio.Event(), asyncio.Event()
+    monkeypatch.setattr(server, "REQUEST_S", 2 * PATIENCE_S)
+    monkeypatch.setitem(application.ACTIONS["sqs"], "CreateQueue", slow)
     send = start(connections_max=1)
-    first = await send(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n")
-    await first.readuntil(b"ok\n")
+    first = await send(post(b"{}", JSON))
+    await began.wait()
     assert await rest(await send(b"")) == ""
+    may_end.set()
+    assert "42" in await rest(first)
 
 
 async def test_with_keys_an_unsigned_request_is_refused(start, tmp_path):

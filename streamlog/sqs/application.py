@@ -52,7 +52,6 @@ CONNECTIONS_MAX: Final = 4_096
 THREAD_BYTES: Final = 64 << 10
 """A larger form is decoded off the event loop."""
 _REFUSALS: Final = (
-    "AccessDenied",
     "IncompleteSignature",
     "InvalidClientTokenId",
     "MissingAuthenticationToken",
@@ -134,7 +133,9 @@ class Application:
             else:
                 response = exchange.response(await self._answer(exchange))
         except (AwsError, ClientError) as error:
-            response = exchange.response(as_aws_error(error))
+            if (told := as_aws_error(error)).name in _REFUSALS:
+                self._log_refusal(exchange, told)
+            response = exchange.response(told)
         except ClientDisconnect:
             return
         except Exception:
@@ -146,12 +147,7 @@ class Application:
         await response(scope, receive, send)
 
     async def _answer(self, exchange: _Exchange) -> Result:
-        try:
-            signature = await self._authenticated(exchange)
-        except AwsError as error:
-            if error.name in _REFUSALS:
-                self._log_refusal(exchange, error)
-            raise
+        signature = await self._authenticated(exchange)
         store = self._keys.store(signature.key_id)
         user = await store.identify() if self._keys.are_checked else ANONYMOUS
         self._charge(exchange, user)
@@ -197,7 +193,7 @@ class Application:
         return await ACTIONS[service][action](call)
 
     def _log_refusal(self, exchange: _Exchange, error: AwsError) -> None:
-        """The cluster never sees this request, so its audit log cannot record it."""
+        """The cluster's audit log does not have this request, or only with the gateway's address."""
         key_id = exchange.signature.key_id if exchange.signature else ""
         self._log.warn(
             "login_refused",

@@ -74,7 +74,7 @@ class Subscription:
 
     def claim(self, topic: Resource) -> str:
         """Return the text that a proof signs. It says who has which topic delivered to where."""
-        parts = topic.stored_name, str(topic.description.created_at_ms), *self.destinations
+        parts = topic.stored_name, str(topic.description.created_at_ms), self.id, *self.destinations
         return " ".join(("streamlog-sns-subscription", *parts, "for", self.owner))
 
     def field_labels(self, names: Iterable[str]) -> Labels:

@@ -122,7 +122,7 @@ class Courier:
                     if self.position >= self._goal or await self.login() is not store:
                         return
                 topic, subscription = self.topic, self.subscription
-                records, end_offset = await store.read(topic, self.position, self._goal)
+                records, end_offset = await store.reader.read(topic, self.position, self._goal)
                 found = (Notification.from_record(topic, each) for each in records)
                 for step in in_steps([each for each in found if each.is_for(subscription)]):
                     if dropped := await deliver(store, subscription, step):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Awaitable
+from typing import Final, TypeVar
 
 from streamlog.client import ClientError
 from streamlog.client.errors import AuthenticationFailed, PermissionDenied
@@ -54,6 +55,7 @@ _CODES: Final = {
         "RequestThrottled": "Throttled",
     },
 }
+T = TypeVar("T")
 
 
 class AwsError(Exception):
@@ -83,6 +85,14 @@ def missing(name: str) -> AwsError:
 def no_queue() -> AwsError:
     """It does not exist."""
     return AwsError("QueueDoesNotExist", "The specified queue does not exist.")
+
+
+async def outcome_of(call: Awaitable[T]) -> T | ClientError:
+    """Return the call's result, or its error instead of raising it."""
+    try:
+        return await call
+    except ClientError as error:
+        return error
 
 
 def as_aws_error(error: AwsError | ClientError) -> AwsError:

@@ -128,7 +128,7 @@ class FanOut:
 
     async def _sweep(self, store: Store) -> None:
         try:
-            for name, end_offset in (await store.end_offsets(SNS)).items():
+            for name, end_offset in (await store.reader.end_offsets(SNS)).items():
                 with suppress(ClientError):
                     await self._sweep_topic(store, name, end_offset)
         except AuthenticationFailed:

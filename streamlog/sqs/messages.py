@@ -124,6 +124,11 @@ def derived_id(*parts: object) -> str:
     return str(UUID(bytes=sha256(repr(parts).encode()).digest()[:16], version=4))
 
 
+def sequence_number(offset: int) -> str:
+    """They rise as numbers and as texts."""
+    return str(10**19 + offset)
+
+
 def as_text(value: bytes) -> str | None:
     """None unless it has only the characters that SQS allows."""
     with suppress(UnicodeDecodeError):

@@ -28,8 +28,7 @@ from streamlog.sqs.messages import Message, derived_id
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.queues import source_names, waiting
 from streamlog.sqs.receiving import Received, receive
-from streamlog.sqs.resources import SQS, Resource, name_in_arn
-from streamlog.sqs.store import now_ms
+from streamlog.sqs.resources import SQS, Resource, name_in_arn, now_ms
 
 KEPT: Final = 10
 PER_SECOND_MAX: Final = 500
@@ -157,7 +156,7 @@ class _Move:
             copies = [(_copy(queue, each), None) for each in part]
             # A FIFO message must not be stored if the one before it has failed.
             for step in ([each] for each in copies) if queue.is_fifo else [copies]:
-                raise_failure(await self._store.send(queue, step))
+                raise_failure(await self._store.writer.send(queue, step))
             await self._store.receipts.ack(self._source.stored_name, [d.receipt for d, _ in part])
             self._task[_MOVED] += len(part)
 
@@ -215,7 +214,7 @@ async def _start(call: Call) -> Result:
     }
     if old := [prefix + id_ for id_ in [*tasks][KEPT - 1 :] for prefix in (_TASK, _CANCEL)]:
         await call.store.alter(source, dict.fromkeys(old))
-    move = _Move(call, source, origins, task, await call.store.offset(source))
+    move = _Move(call, source, origins, task, await call.store.reader.offset(source))
     running, user = call.moves.running, await call.store.identify()
     if not running.fits(user):
         why = f"The gateway runs {running.used} move tasks{running.explain(user)}. Wait for one to end."

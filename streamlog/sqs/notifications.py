@@ -19,9 +19,9 @@ from typing import Final
 
 from streamlog.client import ClientError, ConsumerRecord, TopicUnknown
 from streamlog.model.errors import Reason
-from streamlog.sqs.messages import Message, derived_id, stored
+from streamlog.sqs.messages import Message, derived_id, sequence_number, stored
 from streamlog.sqs.resources import SQS, Resource
-from streamlog.sqs.store import Store, sequence_number
+from streamlog.sqs.store import Store
 from streamlog.sqs.subscription_labels import Subscription
 
 RECIPIENTS: Final = "Subscriptions"
@@ -111,7 +111,7 @@ async def deliver(store: Store, subscription: Subscription, step: Sequence[Notif
         if queue is None or (queue.is_fifo and not left[0].is_fifo):
             continue
         sends = (
-            store.send_copy(
+            store.writer.send_copy(
                 queue, each.raw if is_raw else each.envelope, each.copy_id(subscription)
             )
             for each in left

@@ -24,9 +24,11 @@ from streamlog.sqs.messages import Message, attributes_of, token_of
 from streamlog.sqs.notifications import RECIPIENTS, TOPIC_ARN, Notification, deliver, in_steps
 from streamlog.sqs.parameters import Parameters, parse_json
 from streamlog.sqs.protocols import Result
-from streamlog.sqs.resources import SNS, SQS, Resource, topic_message_bytes
-from streamlog.sqs.store import CALLS_AT_ONCE, Sent, Store, now_ms
+from streamlog.sqs.reader import CALLS_AT_ONCE
+from streamlog.sqs.resources import SNS, SQS, Resource, now_ms, topic_message_bytes
+from streamlog.sqs.store import Store
 from streamlog.sqs.subscription_labels import Subscription, subscriptions_of
+from streamlog.sqs.writer import Sent
 
 ATTRIBUTES_MAX: Final = 200
 """A record has 255 headers."""
@@ -121,7 +123,7 @@ async def _publish_all(
         replace(message, system={**message.system, RECIPIENTS: " ".join(s.tag for s in to)})
         for message, to in zip(messages, from_log, strict=True)
     ]
-    outcomes = await call.store.send(topic, [(each, 0) for each in addressed])
+    outcomes = await call.store.writer.send(topic, [(each, 0) for each in addressed])
     if offsets := [each.offset for each in outcomes if isinstance(each, Sent)]:
         every = {each.id: each for recipients in from_log for each in recipients}
         await call.fan_out.published(topic, every.values(), max(offsets) + 1)

@@ -25,9 +25,9 @@ from streamlog.sqs.resources import (
     Resource,
     is_name,
     name_in_arn,
+    now_ms,
     stored_name,
 )
-from streamlog.sqs.store import now_ms
 
 PAGE_MAX: Final = 1_000
 PURGE_MS: Final = 60_000
@@ -192,8 +192,8 @@ async def _not_due(call: Call, queue: Resource) -> int:
     if not (queue.is_fifo and queue.delay_s and waiting(queue)):
         return 0
     try:
-        first = await call.store.offset(queue, now_ms() - queue.delay_s * 1_000)
-        return min(waiting(queue), await call.store.offset(queue) - first)
+        first = await call.store.reader.offset(queue, now_ms() - queue.delay_s * 1_000)
+        return min(waiting(queue), await call.store.reader.offset(queue) - first)
     except PermissionDenied:  # The caller may describe the queue, but not its topic.
         return 0
 

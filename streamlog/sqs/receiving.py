@@ -26,14 +26,15 @@ from streamlog.sqs.messages import (
     as_text,
     md5_of,
     md5_of_attributes,
+    sequence_number,
     stored,
     token_of,
 )
 from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import Result
 from streamlog.sqs.queues import config_of, number
-from streamlog.sqs.resources import ACCOUNT, SQS, Resource, stored_name
-from streamlog.sqs.store import CACHE_S, Store, now_ms, sequence_number
+from streamlog.sqs.resources import ACCOUNT, SQS, Resource, now_ms, stored_name
+from streamlog.sqs.store import CACHE_S, Store
 
 EXPIRED_S: Final = 1.0
 """So long beyond its wait a receive goes on while it finds only expired messages."""

@@ -7,6 +7,7 @@ message: it is there for its labels.
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from hashlib import sha256
@@ -101,6 +102,11 @@ def name_in_arn(service: str, arn: object) -> str:
     """Empty unless it is an ARN of that service. Region and account do not matter."""
     found = re.fullmatch(f"arn:[a-z-]+:{service}:[^:]*:[^:]*:(.+)", str(arn))
     return found[1] if found and is_name(service, found[1]) else ""
+
+
+def now_ms() -> int:
+    """Unix time."""
+    return time.time_ns() // 1_000_000
 
 
 def prefixed(prefix: str, values: Labels) -> dict[str, str | None]:

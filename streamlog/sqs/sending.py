@@ -22,7 +22,7 @@ from streamlog.sqs.parameters import Parameters
 from streamlog.sqs.protocols import NOT_XML, Result
 from streamlog.sqs.queues import number
 from streamlog.sqs.resources import Resource
-from streamlog.sqs.store import Sent
+from streamlog.sqs.writer import Sent
 
 ATTRIBUTES_MAX: Final = 10
 TRACE: Final = "AWSTraceHeader"
@@ -75,7 +75,7 @@ def _message(call: Call, queue: Resource, given: Parameters) -> Delayed:
 
 
 async def _send(call: Call, queue: Resource, messages: list[Delayed]) -> list[Result | Failure]:
-    outcomes = zip(messages, await call.store.send(queue, messages), strict=True)
+    outcomes = zip(messages, await call.store.writer.send(queue, messages), strict=True)
     return [_told(each[0], sent) if isinstance(sent, Sent) else sent for each, sent in outcomes]
 
 

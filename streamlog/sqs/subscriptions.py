@@ -147,7 +147,7 @@ async def _subscribe(call: Call) -> Result:
         _check_room(topic, owned, "SubscriptionLimitExceeded")
         if present is None:
             check_large_messages(topic_message_bytes(topic), [*every.values(), owned])
-            owned = replace(owned, position=await call.store.offset(topic))
+            owned = replace(owned, position=await call.store.reader.offset(topic))
         fields = {} if present else owned.field_labels(_FIELDS)
         await call.store.alter(
             topic, {**leftovers(topic), **fields, **_ownership_labels(topic, owned)}

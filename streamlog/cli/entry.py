@@ -13,7 +13,7 @@ import sys
 HOME = __file__.rsplit("/", 3)[0]
 """The folder that `streamlog` is in, and most often all that it needs."""
 OWN = ("streamlog", "replication", "consumer_groups")
-INSTALL = "pip install 'streamlog-platform[server]'"
+INSTALL = "In a clone of streamlog, run: pip install '.[all]'"
 
 
 def main() -> None:
@@ -29,7 +29,7 @@ def main() -> None:
         missing = (error.name or "").partition(".")[0]
         if missing in ("", *OWN):
             raise
-        sys.exit(f"error: the command line needs {missing}, which the client does not: {INSTALL}")
+        sys.exit(f"error: the command line needs {missing}, which is not installed. {INSTALL}")
     except KeyboardInterrupt:  # before `main` could say so itself
         from streamlog.cli.failure import EXIT_INTERRUPTED
 

@@ -380,4 +380,4 @@ def test_the_command_says_what_stands_in_its_way(tmp_path):
     absent = (
         "import sys; sys.modules['uvicorn'] = None; from streamlog.cli.main import main; main()"
     )
-    assert "streamlog-platform[console]" in told(command=[sys.executable, "-c", absent, "console"])
+    assert "pip install '.[all]'" in told(command=[sys.executable, "-c", absent, "console"])

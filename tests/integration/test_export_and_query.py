@@ -259,7 +259,7 @@ def test_without_the_extras(shell):
     absent = "import sys; sys.modules['pyarrow'] = sys.modules['duckdb'] = None"
     assert "export" in run_after(shell, absent, "--help").stdout
     assert run_after(shell, absent, "query", "select 1").stderr == (
-        "error: pyarrow is not installed: pip install 'streamlog-platform[query]'\n"
+        "error: pyarrow is not installed. In a clone of streamlog, run: pip install '.[all]'\n"
     )
 
 

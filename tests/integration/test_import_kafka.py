@@ -277,7 +277,7 @@ def test_refusals(user, kafka_node, monkeypatch):
     monkeypatch.setattr(source, "TIMEOUT_S", 0.2)
     user.refused("no connection to Kafka", f"--from 127.0.0.1:{free_ports(1)[0]}")
     monkeypatch.setitem(sys.modules, "confluent_kafka", None)
-    user.refused(r"pip install 'streamlog-platform\[kafka\]'")
+    user.refused(r"pip install '\.\[all\]'")
 
 
 @pytest.mark.long

@@ -277,7 +277,7 @@ def test_the_command_without_the_extra_says_what_to_install(
     assert done.stdout == ""
     (line,) = done.stderr.splitlines()
     assert line.startswith("error: the command line needs ")
-    assert line.endswith("pip install 'streamlog-platform[server]'")
+    assert line.endswith("pip install '.[all]'")
 
 
 def test_the_command_with_the_extra_works(server: Path) -> None:

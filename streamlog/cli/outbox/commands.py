@@ -44,7 +44,7 @@ def outbox(
         import psycopg  # noqa: F401 - it also fails for lack of libpq
     except ImportError:
         raise CommandFailed(
-            "psycopg is not installed: pip install 'streamlog-platform[postgres]'"
+            "psycopg is not installed. In a clone of streamlog, run: pip install '.[all]'"
         ) from None
     from streamlog.cli.outbox.sessions import read_outbox
     from streamlog.cli.outbox.table import DEFINITION, connection_options, quoted

@@ -152,9 +152,16 @@ def test_a_fifo_topic_reaches_each_queue_in_order_while_nodes_and_a_gateway_are_
             sqs.create_queue(QueueName=name, Attributes={"FifoQueue": "true"})
             queue = {"Protocol": "sqs", "Endpoint": f"arn:aws:sqs:us-east-1:123456789012:{name}"}
             first.subscribe(TopicArn=topic, **queue, Attributes={"RawMessageDelivery": "true"})
+
+        def has_published(count):
+            return len(published) >= count
+
+        def has_copies(name):
+            return len(values(name)) >= len(published)
+
         jobs = [pool.submit(publish, number) for number in range(6)]
         for node in (1, 2, 3):
-            until(lambda count=30 * node: len(published) >= count, "messages flow")
+            until(partial(has_published, 30 * node), "messages flow")
             cluster.kill(node)
             if node == 2:
                 one.process.kill()
@@ -164,5 +171,5 @@ def test_a_fifo_topic_reaches_each_queue_in_order_while_nodes_and_a_gateway_are_
         log = values("sns.t.fifo")
         assert sorted(log) == sorted(published)
         for name in ("sqs.a.fifo", "sqs.b.fifo"):
-            until(lambda name=name: len(values(name)) >= len(log), "all copies are stored")
+            until(partial(has_copies, name), "all copies are stored")
             assert values(name) == log

@@ -208,6 +208,14 @@ DELEGATIONS: Final[Mapping[str, Delegation]] = {
     "A scheduled message is stored": Delegation(
         "the user who scheduled it", (_topic(Operation.WRITE, "its topic"),)
     ),
+    "The SQS gateway delivers an SNS message": Delegation(
+        "the subscription's owner",
+        (_topic(_READ, "the SNS topic"), _topic(Operation.WRITE, "the subscribed queue's topic")),
+    ),
+    "The SQS gateway runs a move task": Delegation(
+        "the user who started it",
+        (_topic(_READ, "the source's topics"), _topic(Operation.WRITE, "the destination's topic")),
+    ),
 }
 """By what is done. To create or alter a queue, the caller needs all of these that the queue uses."""
 

@@ -56,6 +56,9 @@ class Intake:
         self.ends: dict[PartitionId, int] = {}
         """As they were last heard of."""
         self.problems: dict[PartitionId, str] = {}
+        self._starts: dict[PartitionId, int] = {}
+        self._saw_control_entry = False
+        """A trim is a control entry, so the start of a log may have moved."""
         self._record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
         self._read_until_ms: dict[PartitionId, dict[int, int]] = {}
@@ -160,7 +163,8 @@ class Intake:
         """
         while True:
             await asyncio.sleep(ENDS_S)
-            if self._is_behind():
+            if self._saw_control_entry or self._is_behind():
+                self._saw_control_entry = False
                 for partition in list(self._queue.cursors):
                     with suppress(StreamlogError):
                         self.follow_bounds(partition, await self._logs.bounds(partition))
@@ -182,7 +186,13 @@ class Intake:
             dropped += queue.unread(partition, self.ends.get(partition, 0))
             queue.move(partition, ())
             queue.head.recovery_epochs.pop(key_of(partition), None)
-            for known in (self.ends, self.problems, self._record_bytes, self._read_until_ms):
+            for known in (
+                self.ends,
+                self._starts,
+                self.problems,
+                self._record_bytes,
+                self._read_until_ms,
+            ):
                 known.pop(partition, None)
         if self._logs.is_deleted(topic_id):
             self._count_deleted(dropped)
@@ -229,6 +239,9 @@ class Intake:
         has_looked = any(self._queue.cursors[partition])
         deleted = self._queue.skip_to(partition, start)
         self._count_deleted(deleted if has_looked else 0)
+        if start > self._starts.get(partition, 0):
+            self._count_deleted(self._queue.drop_waiting(partition, start))
+        self._starts[partition] = start
 
     def _pass_control_entries(self, partition: PartitionId, level: range) -> bool:
         """Move a level up to its next record, which needs no turn; return whether it has moved.
@@ -261,7 +274,7 @@ class Intake:
                 offset, taken = self._admit(partition, level, batch, offsets, now, has_room)
                 seen, last = seen + taken, batch
             else:  # A control entry counts as a record of the lowest priority.
-                offset = offsets.stop
+                offset, self._saw_control_entry = offsets.stop, True
                 seen += len(offsets) if 0 in level and offsets.start >= cursor[0] else 0
             if offset < end:
                 break

@@ -195,6 +195,12 @@ class Dispatcher:
             held.close(id_)
         return len(dropped)
 
+    def drop_waiting(self, partition: PartitionId, start: int) -> int:
+        """Drop the messages below the log's start that no worker has, and return their number."""
+        waiting = (*self.open.by_phase[READY], *self.open.by_phase[DELAYED])
+        messages = ((id_, self.open.messages[id_]) for id_ in waiting)
+        return self.drop(id_ for id_, m in messages if m[:2] == partition and m.offset < start)
+
     def revive(self, now: Now) -> None:
         """Make the dead messages ready again, because there is no topic to store them in."""
         for id_ in list(self.open.by_phase[DEAD]):

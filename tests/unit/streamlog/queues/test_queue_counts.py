@@ -68,8 +68,22 @@ def test_a_trim_is_counted_in_partitions_that_had_no_turn(make_world):
     assert (world.status().backlog, counted(world)) == (120, 120)
     for partition in range(4):
         trim(world, 21, partition)
-    assert world.status().totals.deleted == 75
+    assert world.status().totals.deleted == 80
     assert len(drain(world)) + world.status().totals.deleted == counted(world) == 120
+
+
+def test_messages_that_were_read_ahead_do_not_outlive_a_trim(world):
+    """Two queues share the node's cache, so only one of them reads the trim from the leader."""
+    for name in ("q", "other"):
+        world.create(name)
+    *_, last = (produce(world, [{"value": b"%d" % number}]) for number in range(4))
+    leased = world.receive(1)
+    trim(world, last)
+    world.run(3)
+    assert values(world.receive(wait_ms=100)) == [b"3"]
+    assert values(world.receive(queue="other", wait_ms=100)) == [b"3"]
+    assert world.settle("ACK", leased) == "OK"
+    assert (world.status().totals.deleted, counted(world)) == (2, 4)
 
 
 def test_what_was_trimmed_before_the_queue_existed_is_in_no_count(world):

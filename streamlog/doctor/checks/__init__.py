@@ -76,7 +76,7 @@ CHECKS: Final = (
     Check(_WARNING, queues.queue_problem,
           "Some of its messages are not delivered, or cannot become dead letters."),
     Check(_WARNING, queues.queue_near_retention,
-          "If it falls further behind, messages are deleted before they are delivered."),
+          "From 100% on, retention deletes messages that were never delivered."),
     Check(_WARNING, queues.queue_paused,
           "Workers get nothing, and retention may delete messages that wait."),
     Check(_WARNING, queues.queue_without_workers,

@@ -32,9 +32,11 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
     """Find the queues whose oldest message has used up more than half of its topic's retention."""
     for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
         if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
+            lost = f"; it has had {counted(queue.totals.deleted, 'message')} deleted before their delivery"
             yield Symptom(
                 f"queue {queue.name} has a backlog of {counted(queue.backlog, 'message')}, and the"
-                f" oldest has used up {queue.retention_used_percent}% of its topic's retention",
+                f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
+                + (lost if queue.totals.deleted else ""),
                 "Start more workers. Until they have caught up, let the queue hold retention back,"
                 " if the disks have room.",
                 command("queue alter", queue.name, set="hold.retention=true"),
@@ -83,7 +85,7 @@ def dead_letters(facts: Facts) -> Iterator[Symptom]:
             at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
             yield Symptom(
                 f"queue {name} has {at_least}{counted(count, 'dead letter')}",
-                f"See why they failed ({command('queue dlq list', name)}), mend that, and redrive"
+                f"See why they failed ({command('queue dlq list', name)}), fix that, and redrive"
                 " them; or give them up with streamlog queue dlq purge.",
                 command("queue dlq redrive", name),
             )

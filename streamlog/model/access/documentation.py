@@ -24,7 +24,7 @@ that method's rule.
 _DELEGATIONS = """## Work on a user's behalf
 
 This work continues after the call that asked for it has ended. The owner's permissions are checked
-each time that it is done. While the owner lacks one, the work is held, or a move task fails. No message is dropped.
+each time that it is done. While the owner lacks one, the work is held, or a move task fails. That drops no message.
 Whoever creates or alters a queue needs all the permissions that the queue uses afterwards.
 
 | work | whose permissions | needs |

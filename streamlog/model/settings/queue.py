@@ -34,7 +34,7 @@ class QueueConfig:
 
     lease_ms: int = setting(
         IntegerSetting(30 * SECOND_MS, 100, DURATION_MS_MAX),
-        "So long no other worker gets a message that was delivered.",
+        "How long a delivered message stays hidden from other workers.",
     )
     max_deliveries: int = setting(
         IntegerSetting(5, 1, 1_000, unlimited=UNLIMITED),

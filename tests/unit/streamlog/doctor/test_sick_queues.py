@@ -25,6 +25,16 @@ def test_a_queue_is_near_its_retention(cluster_of):
     assert (described.backlog >= 3, described.totals.deleted) == (True, 0)
 
 
+def test_the_doctor_says_that_retention_has_deleted_messages(cluster_of):
+    world = cluster_of(1)
+    world.complete(world.admin.alter_topic("orders", config={"retention.ms": "20s"}))
+    world.complete(world.admin.create_queue("work", topic="orders"))
+    *_, last = world.write(3)
+    world.complete(world.admin.trim({("orders", 0): last}))
+    (near,) = world.finds("queue_near_retention")
+    assert "2 messages deleted before their delivery" in near.problem
+
+
 @proves("queue_without_owner", "queue alter")
 def test_a_queue_has_no_owner(cluster_of):
     world = cluster_of(1, authentication="optional")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -32,9 +34,10 @@ from streamlog.model.access.entries import (
 )
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin
+    from streamlog.client import AccessChange, Admin
 
 PASSWORD_BYTES: Final = 16
+LIST_QUEUES_S: Final = 3
 
 UserName = Annotated[str, typer.Argument(metavar="USER", help="Name of the user.")]
 _FromFile = Annotated[
@@ -178,9 +181,32 @@ def delete(
 ) -> None:
     """Delete a user with its API keys, roles, ACLs and quota.
 
-    Its sessions and streams end, and its certificates are refused.
+    Its sessions and streams end, and its certificates are refused. Its queues and its scheduled
+    messages are held.
     """
-    change(target, altering(remove=[User(name)], force=force), output, dry_run=dry_run, yes=yes)
+    remove = altering(remove=[User(name)], force=force)
+
+    async def warn_and_remove(admin: Admin, validate_only: bool) -> AccessChange:
+        if validate_only or yes:  # Otherwise the warning came before the question.
+            await _warn_of_owned_queues(admin, name)
+        return await remove(admin, validate_only)
+
+    change(target, warn_and_remove, output, dry_run=dry_run, yes=yes)
+
+
+async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
+    """Name the queues that stop without their owner. Deleting a user must not wait for this."""
+    from streamlog.client import ClientError
+
+    with suppress(ClientError, TimeoutError):
+        async with asyncio.timeout(LIST_QUEUES_S):
+            owned = [each.name for each in await admin.list_queues() if each.owner == user]
+        for queue in owned:
+            typer.echo(
+                f"warning: {user} owns the queue {queue}, which delivers nothing without its owner;"
+                f" to keep it running, run 'streamlog queue alter {queue} --take-ownership'",
+                err=True,
+            )
 
 
 COMMANDS = Group(

@@ -57,6 +57,7 @@ def test_a_queue_has_no_owner(cluster_of):
     world.type(finding.command)
     assert not ownerless()
     assert "owned by ada" in world.type("streamlog queue describe work")
+    assert "ada owns the queue work" in world.type("streamlog user delete ada --force --dry-run")
     world.complete(client.close(0))
 
 

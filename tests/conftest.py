@@ -6,9 +6,13 @@ Properties are tried on the same examples in every run. To look for new ones:
 
 from __future__ import annotations
 
+import gc
+
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.constants_ast import is_local_module_file
+
+from jepsen_like.sim.ports.scheduler import silence
 
 settings.register_profile(
     "repeatable",
@@ -34,6 +38,18 @@ def _gives_constants(path: str) -> bool:
 pytest.MonkeyPatch().setattr(
     "hypothesis.internal.conjecture.providers.is_local_module_file", _gives_constants
 )
+
+
+@pytest.fixture(scope="module", autouse=True)
+def earlier_objects_are_frozen() -> None:
+    """Keep what earlier modules left alive out of later garbage collections.
+
+    Each simulated cluster ends with several full collections, which would otherwise get slower and
+    slower as the run goes on.
+    """
+    with silence():
+        pass
+    gc.freeze()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

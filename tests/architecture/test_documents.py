@@ -26,6 +26,7 @@ from streamlog.cluster.problems import Problem
 from streamlog.groups.findings import NO_PROGRESS, PARTITION_UNOWNED, TOPIC_MISSING
 from streamlog.model.errors import Reason
 from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.server.metrics.catalog import SECTIONS
 
@@ -52,7 +53,7 @@ OPERATORS = [
 """Pages that name settings, reasons, events and the like in the middle of sentences."""
 APPLICATION: Any = typer.main.get_command(build())
 METRICS = {metric.name for _, metrics in SECTIONS for metric in metrics}
-SETTINGS = {*NODE_SETTINGS, *TOPIC_SETTINGS}
+SETTINGS = {*NODE_SETTINGS, *TOPIC_SETTINGS, *QUEUE_SETTINGS}
 OTHER_CAPITALS = {"SIGTERM", "SIGKILL", "SIGHUP", "SIGINT"}
 STATES = {
     "without_leader",

@@ -17,7 +17,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from replication.ports import Call, Clock
-from streamlog.model.redaction import redacted_start
+from streamlog.model.redaction import REDACTED, is_secret_name, redacted_start
 
 JOIN_MS: Final = 60_000
 DISTINCT_MAX: Final = 1_000
@@ -110,7 +110,8 @@ def _fields(call: Call, **values: str) -> _Fields:
 def _plain(value: Any, field: Any = None) -> object:
     """Return a request as JSON of bounded size, without secrets.
 
-    The cluster's own secrets are all in fields of bytes. Text may hold URLs with passwords.
+    The cluster's own secrets are all in fields of bytes. Text may hold URLs with passwords, and a
+    label may be named like a secret.
     """
     match value:
         case Message():
@@ -124,7 +125,10 @@ def _plain(value: Any, field: Any = None) -> object:
         case float():
             return value if math.isfinite(value) else str(value)
         case Mapping():
-            return {_plain(key): _plain(value[key]) for key in sorted(islice(value, ITEMS_MAX))}
+            return {
+                _plain(key): REDACTED if is_secret_name(str(key)) else _plain(value[key])
+                for key in sorted(islice(value, ITEMS_MAX))
+            }
         case _:
             rest = [f"and {len(value) - ITEMS_MAX} more"] if len(value) > ITEMS_MAX else []
             return [*(_plain(item, field) for item in value[:ITEMS_MAX]), *rest]

@@ -17,6 +17,29 @@ _AFTER_SCHEME: Final = re.compile(r'(://|:\\/\\/)((?:(?!://|:\\/\\/)(?:\\\S|[^\s
 """Matches a URL from "://" to its end or to the next URL. JSON may escape the slashes."""
 _AUTHORITY: Final = re.compile(r"[^/?#]*")
 _HOST_AND_PORT: Final = re.compile(r"(?:\[[^\]]*\]|[^:]*)(?::[0-9]{1,5})?\\?")
+_LOGIN_WITH_SPACES: Final = re.compile(
+    r"""://[^\s:/@"\[]*+:
+    (?P<password>(?:(?!://)[^\s@"])++\ (?:(?!://)[^\n@"])*+)
+    (?:@(?:(?!://)[^\s@"/])*+(?=@))*+
+    (?=@(?P<host>[\w.-]*+)(?P<port>:[0-9]++)?(?P<path>/)?)""",
+    re.VERBOSE,
+)
+_PORT: Final = re.compile(r"[0-9]{1,5}\b")
+_GUESSED_SPACES_MAX: Final = 2
+"""With more spaces than this before something like an e-mail address, a text counts as a sentence."""
+_ORACLE_LOGIN: Final = re.compile(
+    r"""(jdbc:oracle:\w{1,10}:)[^\s/@:]{1,130}+/
+    (?:\\?"[^"\n]{0,1024}+"|\\?"[^"\n@]{0,1024}+|(?:(?!jdbc:oracle:)[^\s"])*)(?=@)""",
+    re.IGNORECASE | re.VERBOSE,
+)
+_WORD: Final = re.compile(r'(?:\\\S|[^\s"])++')
+_GO_ADDRESS: Final = re.compile(r"@(?:(?:tcp[46]?|unix)?\(|/(?!/))")
+"""Matches the end of the login in a DSN of Go's MySQL driver, such as `user:password@tcp(host)/db`."""
+_SECRET_NAME: Final = re.compile(
+    r"""(?:password|passwd|passphrase|secret|token|credentials?|authorization
+    |(?:api|access|private|secret)[_. -]?key|(?<![a-z])(?:pwd|pass))\Z""",
+    re.IGNORECASE | re.VERBOSE,
+)
 _SECRET_PARAMETER: Final = re.compile(
     r"""(
         [?&;](?:[\w.-]{0,40}(?:password|passwd|secret|token|signature|api[_-]?key)|pwd|pass|sig|key)=
@@ -32,10 +55,11 @@ _PASSWORD_KEYWORD: Final = re.compile(
 def redact_urls(text: str) -> str:
     """Return the text with every secret in a URL or a connection string replaced by "[redacted]".
 
-    Three kinds of secrets are replaced:
+    These secrets are replaced:
 
     - The login before the host: `https://ann:secret@host/` becomes `https://[redacted]@host/`.
       The user name is removed too, because many services put a token there.
+    - The login in `jdbc:oracle:thin:ann/secret@host`, and the password in `ann:secret@tcp(host)/db`.
     - The value of a query parameter that is named like a secret, such as `?password=` or `&token=`.
     - The password in a PostgreSQL connection string, such as `host=db password='a secret'`.
 
@@ -43,7 +67,11 @@ def redact_urls(text: str) -> str:
     linear time, and applying it twice gives the same result as applying it once.
     """
     if "@" in text:
+        text = _LOGIN_WITH_SPACES.sub(_without_spaced_login, text)
         text = _AFTER_SCHEME.sub(_without_login, text)
+        text = _ORACLE_LOGIN.sub(rf"\1{REDACTED}", text)
+        if _GO_ADDRESS.search(text):
+            text = _WORD.sub(_without_go_password, text)
     if "=" in text:
         text = _SECRET_PARAMETER.sub(rf"\1{REDACTED}", text)
         text = _PASSWORD_KEYWORD.sub(rf"\1{REDACTED}", text)
@@ -53,9 +81,37 @@ def redact_urls(text: str) -> str:
 def redacted_start(text: str, characters_max: int) -> str:
     """Return the start of the text without secrets. The rest of a long text is not parsed."""
     start = text[:characters_max]
-    if text.find("@", characters_max) < 0:
-        return redact_urls(start)[:characters_max]
-    return redact_urls(f"{start}@").removesuffix("@")[:characters_max]
+    # A login is recognized by its end, so an end that was cut off is put back for the moment.
+    end = "@" if text.find("@", characters_max) >= 0 else ""
+    addresses = _GO_ADDRESS.finditer(text, max(0, characters_max - len("@unix(")))
+    if any(address.end() > characters_max for address in addresses):
+        end = "@tcp("
+    return redact_urls(start + end).removesuffix(end)[:characters_max]
+
+
+def is_secret_name(name: str) -> bool:
+    """Return whether a name, such as `db.password` or `apiKey`, says that its value is a secret."""
+    return _SECRET_NAME.search(name) is not None
+
+
+def _without_spaced_login(login: re.Match[str]) -> str:
+    """Tell a password with spaces from a URL that a sentence with an e-mail address follows."""
+    password = login["password"]
+    if _PORT.match(password):
+        is_login = bool(login["path"]) and "/" not in password
+    else:
+        may_be_mail = "." in login["host"] and not (login["port"] or login["path"])
+        is_login = not may_be_mail or password.count(" ") <= _GUESSED_SPACES_MAX
+    return f"://{REDACTED}" if is_login else login[0]
+
+
+def _without_go_password(word: re.Match[str]) -> str:
+    user, _, rest = word[0].partition(":")
+    end = max((address.start() for address in _GO_ADDRESS.finditer(rest)), default=0)
+    is_url = rest.startswith(("//", "\\/\\/")) or user.endswith("jdbc")
+    if not end or is_url or rest.endswith(REDACTED, 0, end):
+        return word[0]
+    return f"{user}:{REDACTED}{rest[end:]}"
 
 
 def _without_login(url: re.Match[str]) -> str:

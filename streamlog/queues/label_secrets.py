@@ -7,12 +7,14 @@ from typing import Final
 from replication.ports import Call
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
-from streamlog.model.redaction import redact_urls
+from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
 from streamlog.queues.owners import lacking, owner_of
 from streamlog.v1.queue_service_pb2 import DescribeQueueResponse
 
 _SNS_FILTER: Final = ".FilterPolicy"
 """The SQS gateway applies these labels for each publisher, so they must arrive unchanged."""
+_OF_GATEWAY: Final = ("tag.", "attribute.", "subscription.", "owner.", "delivered.")
+"""The SQS gateway reads labels with these prefixes, so their names alone do not hide them."""
 
 
 def may_change(view: ClusterView, call: Call, queue: str) -> bool:
@@ -21,11 +23,12 @@ def may_change(view: ClusterView, call: Call, queue: str) -> bool:
 
 
 def without_passwords(serialized: bytes) -> bytes:
-    """Return a DescribeQueueResponse in which the URLs in the labels are redacted."""
+    """Return a DescribeQueueResponse in which the secrets in the labels are redacted."""
     response = DescribeQueueResponse.FromString(serialized)
     labels = response.queue.definition.labels
     for key, value in sorted(labels.items()):
         if not key.endswith(_SNS_FILTER):
             del labels[key]
-            labels[redact_urls(key)] = redact_urls(value)
+            is_secret = is_secret_name(key) and not key.startswith(_OF_GATEWAY)
+            labels[redact_urls(key)] = REDACTED if is_secret else redact_urls(value)
     return response.SerializeToString(deterministic=True)

@@ -51,3 +51,21 @@ def test_an_error_that_quotes_a_value_has_no_password(url):
         with pytest.raises(StreamlogError) as refusal:
             TopicConfig.from_overrides(settings)
         assert "hunter2" not in f"{refusal.value} {dict(refusal.value.metadata)}"
+
+
+def test_a_label_that_is_named_like_a_secret_is_hidden(world):
+    world.topic("a")
+    secret = dict.fromkeys(["password", "DB_PASS", "apiKey", "slack.token"], "hunter2")
+    plain = {"bypass": "yes", "password.file": "/run/p", "key": "id", "token.count": "3"}
+    of_gateway = {"tag.token": "t", "attribute.Secret": "s", "owner.ab": "1 p User:a@example.com"}
+    owner = world.user("ann", "ALL topic a", "ALL group q")
+    create_queue(world, owner, secret | plain | of_gateway)
+
+    def labels(token):
+        return dict(world.call("DescribeQueue", token, queue="q").queue.definition.labels)
+
+    assert labels(owner) == secret | plain | of_gateway
+    hidden = dict.fromkeys(secret, "[redacted]")
+    assert labels(world.user("bob", "DESCRIBE group q")) == hidden | plain | of_gateway
+    assert "hunter2" not in json.dumps(world.audit)
+    assert "/run/p" in json.dumps(world.audit)

@@ -21,7 +21,12 @@ from streamlog.cli.json_problems import json_advice
 from streamlog.cli.records.input_lines import BLOCK_BYTES, Input, LineSplitter
 from streamlog.cli.records.input_text import Utf8Blocks
 from streamlog.cli.records.json_objects import ObjectSplitter
-from streamlog.cli.records.json_records import PLACE, foreign_fields, record_of_json
+from streamlog.cli.records.json_records import (
+    foreign_fields,
+    has_position,
+    lookalike_fields,
+    record_of_json,
+)
 from streamlog.cli.records.parser import LineUnreadable, ParsedRecord, listed
 from streamlog.cli.records.record_fields import RecordFields, field_named
 
@@ -141,13 +146,18 @@ class JsonInput(Input):
             with suppress(LineUnreadable):
                 content = self._load(_RECORDS, item.decode(errors="surrogateescape"))
                 has_value = "value" in content or "payload" in content
-                foreign = foreign_fields(content)
-                self._drops_fields = has_value and content.keys() >= PLACE
-                self._are_records = has_value and (self._drops_fields or not foreign)
+                foreign, lookalikes = foreign_fields(content), lookalike_fields(content)
+                self._drops_fields = has_value and has_position(content)
+                self._are_records = has_value and (self._drops_fields or not foreign + lookalikes)
                 if has_value and not self._are_records:
+                    why = (
+                        f"a record has no field {listed(foreign)}"
+                        if foreign
+                        else f"{listed(lookalikes)} would be lost otherwise"
+                    )
                     self._note(
-                        f"each object is stored whole, because a record has no field"
-                        f" {listed(foreign)}; -f json-records stores only the value"
+                        f"each object is stored whole, because {why};"
+                        " -f json-records stores only the value"
                     )
                 return
 
@@ -184,18 +194,16 @@ class JsonInput(Input):
         whole = "-f json-values stores each object whole"
         if "value" not in content and "payload" not in content:
             raise LineUnreadable(f'its "value" is missing; {whole}')
-        dropped = foreign_fields(content)
+        dropped = foreign_fields(content) + lookalike_fields(content)
         if dropped and not self._drops_fields:
             raise LineUnreadable(
-                f"it has the field {listed(dropped)}, which would be lost, because the objects"
+                f"it has {_the_fields(dropped)}, which would be lost, because the objects"
                 f" before it were read as records; {whole}"
             )
         try:
             record = record_of_json(content)
         except LineUnreadable as error:
             raise LineUnreadable(f"{error}; {whole}") from None
-        if not content.keys() >= PLACE:  # This "topic" or "offset" may be the user's own data.
-            dropped += sorted(content.keys() & (PLACE | {"broker", "tstype"}))
         if dropped and (new := [name for name in dropped if name not in self._dropped]):
             self._note_dropped(new, whole)
         return record
@@ -203,7 +211,12 @@ class JsonInput(Input):
     def _note_dropped(self, names: list[str], advice: str) -> None:
         if len(self._dropped) < DROPPED_NAMES_MAX:
             self._dropped.update(names)
-            self._note(f"the field {listed(names)} is not stored; {advice}")
+            verb = "is" if len(names) == 1 else "are"
+            self._note(f"{_the_fields(names)} {verb} not stored; {advice}")
+
+
+def _the_fields(names: list[str]) -> str:
+    return f"the {'field' if len(names) == 1 else 'fields'} {listed(names)}"
 
 
 def _text_of(content: dict[str, Any], name: str) -> str | None:

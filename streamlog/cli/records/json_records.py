@@ -8,15 +8,39 @@ from typing import Any, Final
 
 from streamlog.cli.records.parser import LineUnreadable, ParsedRecord
 
-PLACE: Final = frozenset({"topic", "partition", "offset"})
-_OURS: Final = PLACE | {"timestamp_ms", "key", "key_encoding", "value", "value_encoding", "headers"}
-_KCATS: Final = PLACE | {"ts", "tstype", "broker", "key", "payload", "headers"}
+_PLACE: Final = frozenset({"topic", "partition", "offset"})
+_OURS: Final = _PLACE | {
+    "timestamp_ms",
+    "key",
+    "key_encoding",
+    "value",
+    "value_encoding",
+    "headers",
+}
+_KCATS: Final = _PLACE | {"ts", "tstype", "broker", "key", "payload", "headers"}
 _HEADER: Final = frozenset({"name", "value", "value_encoding"})
+
+
+def has_position(content: dict[str, Any]) -> bool:
+    """Return whether the object has a topic, a partition and an offset as a consumer prints them."""
+    numbers = (content.get("partition"), content.get("offset"))
+    return isinstance(content.get("topic"), str) and all(type(each) is int for each in numbers)
+
+
+def lookalike_fields(content: dict[str, Any]) -> list[str]:
+    """Return the fields that are named like a record's origin, but must be the user's own data."""
+    if has_position(content):
+        return []
+    return sorted(content.keys() & _known_fields(content) & (_PLACE | {"broker", "tstype"}))
+
+
+def _known_fields(content: dict[str, Any]) -> frozenset[str]:
+    return _KCATS if "payload" in content and "value" not in content else _OURS
 
 
 def foreign_fields(content: dict[str, Any]) -> list[str]:
     """Return the fields that have no place in a record."""
-    known = _KCATS if "payload" in content and "value" not in content else _OURS
+    known = _known_fields(content)
     foreign = [] if content.keys() <= known else [name for name in content if name not in known]
     encodings = ("key_encoding", "value_encoding")
     foreign += [name for name in encodings if content.get(name) not in (None, "base64")]

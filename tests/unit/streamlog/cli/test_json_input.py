@@ -30,6 +30,10 @@ VALUES = st.recursive(
         '{"id": 1}',
         '{"payload": "x", "device": 1}',
         '{"value": 1, "ts": 5}',
+        '{"partition":"east","value":21.5,"offset":0.3}',
+        '{"topic":"news","value":21.5}',
+        '{"topic":"news","partition":"east","offset":0.3,"value":21.5}',
+        '{"payload": "x", "broker": "Smith"}',
         '{"value": "ff", "value_encoding": "hex"}',
         '{"value": "x", "headers": [{"name": "a", "value": "b", "more": 1}]}',
     ],
@@ -48,7 +52,7 @@ def test_what_consume_prints_is_taken_apart_without_a_note(layout):
 @pytest.mark.parametrize(
     ("form", "line", "field"),
     [
-        ("json", '{"topic": "kitchen", "value": "v"}', "topic"),
+        ("json-records", '{"topic": "kitchen", "value": "v"}', "topic"),
         ("json", PRINTED.replace("{", '{"more": 1, '), "more"),
         ("json-records", '{"sensor": "s1", "value": "v"}', "sensor"),
     ],
@@ -59,6 +63,11 @@ def test_a_field_that_is_left_out_is_named_once(form, line, field):
     assert loaded.notes == [
         f"the field '{field}' is not stored; -f json-values stores each object whole"
     ]
+
+
+def test_several_fields_that_are_left_out_are_named_in_the_plural():
+    loaded = load('{"partition": "east", "value": 1, "offset": 0.3}', "json-records")
+    assert loaded.notes[0].startswith("the fields 'offset', 'partition' are not stored;")
 
 
 @given(
@@ -86,6 +95,7 @@ def test_every_layout_gives_the_same_objects(objects, indent, encoding, as_array
             "line 2: it has the field 'sensor', which would be lost",
         ),
         ('{"a": 1}\n{"a": 1, "a": 2}\n', 1, "line 2: it has the field 'a' twice"),
+        ('{"value": 1}\n{"topic": "news", "value": 2}\n', 1, "'topic', which would be lost"),
         ('{"a": 1}\n{"a": NaN}\n', 1, "line 2: it holds NaN"),
         (b'{"a": 1}\n{"a": "\xe9"}\n', 1, "line 2: it is not UTF-8"),
         ('{"a": 1\n{"a": 2}\n', 0, "line 1: it is no JSON"),

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from streamlog.host.certificate_hosts import lost_hosts
 from streamlog.host.secret_file import read_file, read_secret_file, unusable
 from streamlog.model.errors import StreamlogError
 from streamlog.model.key_types import OWN_KEYS_TEXT
@@ -138,7 +139,18 @@ class Certificates:
         if self.peer is not None:
             self.peer = await self._renewed("peer.cert.file", self.peer, _load_own_peer_tls)
         if self.listener is not None:
-            self.listener = await self._renewed("tls.cert.file", self.listener, load_listener_tls)
+            self.listener = await self._renewed("tls.cert.file", self.listener, self._next_listener)
+
+    def _next_listener(self, config: NodeConfig) -> ListenerTls:
+        """Load the set for clients, and refuse one that would lock them out. This blocks."""
+        held, found = self.for_listeners(), load_listener_tls(config)
+        if found != held and (lost := lost_hosts(config, held, found)):
+            why = (
+                f"is not valid for the advertised host {' or '.join(lost)}, so clients would refuse"
+                " it. Issue a certificate that includes the host, or restart the node to use this one"
+            )
+            raise unusable("tls.cert.file", config.tls_cert_file, why)
+        return found
 
     async def _renewed(self, key: str, held: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
         try:
@@ -313,6 +325,8 @@ class _Files:
                 context.load_verify_locations(cadata=_pem(cas).decode())
         except OSError as error:
             what = f"does not go with the key in {self._key_file}"
+            if reason_of(error).endswith(("too small", "too weak")):
+                what = "is too weak for TLS"
             raise self._refused_by_ssl(what, error) from error
         return context
 

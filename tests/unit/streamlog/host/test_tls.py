@@ -172,3 +172,35 @@ async def test_files_are_read_again_in_time_or_when_asked(
     keeping.cancel()
     await certificates.reload()
     assert caplog.messages.count("certificate_expiring") == 1
+
+
+@pytest.mark.parametrize(
+    ("advertised", "before", "after", "is_taken"),
+    [
+        ("127.0.0.1", "127.0.0.1", "other.example", False),
+        ("a.example.com", "a.example.com", "b.example.com", False),
+        ("a.example.com", "a.example.com", "A.example.com", True),
+        ("proxy.example.com", "a.example.com", "b.example.com", True),
+    ],
+)
+async def test_a_reload_must_not_lose_an_advertised_host(
+    tmp_path, caplog, advertised, before, after, is_taken
+):
+    def install(host):
+        pair = authority.issue(
+            directory.load_ca(tmp_path, "ca"), "n", authority.SERVER, hosts=[host]
+        )
+        (tmp_path / "node-1/server.key").write_bytes(pair.key_pem)
+        (tmp_path / "node-1/server.crt").write_bytes(pair.certificate_pem)
+
+    directory.init(tmp_path, {1: ["127.0.0.1"]})
+    install(before)
+    config = NodeConfig(certs_dir=str(tmp_path / "node-1"), advertised=f"{advertised}:9092")
+    certificates = Certificates(config)
+    held = certificates.listener
+    install(after)
+    await certificates.reload()
+    assert (certificates.listener is not held) == is_taken
+    reasons = [each.reason for each in caplog.records if each.msg == "certificate_reload_failed"]
+    assert [f"advertised host {advertised}" in each for each in reasons] == [True] * (not is_taken)
+    assert Certificates(config).listener != held  # A start accepts the new certificate.

@@ -1,0 +1,47 @@
+"""Finds the advertised hosts that a node would lose by changing to a new certificate."""
+
+from __future__ import annotations
+
+import ssl
+from contextlib import suppress
+from typing import Protocol
+
+from streamlog.model.settings.address import GRPC, KAFKA, host_of
+from streamlog.model.settings.node import NodeConfig
+
+
+class ServerTls(Protocol):
+    """A server's certificate and the context that presents it."""
+
+    @property
+    def chain(self) -> bytes:
+        """The certificate and its issuers, in PEM."""
+
+    @property
+    def context(self) -> ssl.SSLContext:
+        """The context of a server that asks for no certificate."""
+
+
+def lost_hosts(config: NodeConfig, held: ServerTls, new: ServerTls) -> list[str]:
+    """Return the hosts of TLS listeners for which only the held certificate is valid. This blocks."""
+    listeners = (each for each in config.client_listeners if each.protocol not in (GRPC, KAFKA))
+    hosts = sorted({host_of(each.advertised) for each in listeners})
+    return [host for host in hosts if _is_valid_for(held, host) and not _is_valid_for(new, host)]
+
+
+def _is_valid_for(tls: ServerTls, host: str) -> bool:
+    """Try a handshake in memory, so that wildcards and IP addresses are matched as clients do it."""
+    client = ssl.create_default_context(cadata=tls.chain.decode())
+    client.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    try:
+        ends = [
+            client.wrap_bio(down, up, server_hostname=host),
+            tls.context.wrap_bio(up, down, server_side=True),
+        ]
+        for end in ends * 3:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except (ssl.SSLError, ValueError):
+        return False
+    return True

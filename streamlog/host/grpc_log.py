@@ -20,7 +20,7 @@ import re
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, redirect_stderr, suppress
 from functools import partial
 from typing import Final
@@ -35,6 +35,8 @@ LINE_CHARACTERS_MAX: Final = 1 << 16
 STOP_TIMEOUT_S: Final = 1.0
 FIRST_CALL_S: Final = 2.0
 _OF_GRPC = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
+_TRACE: Final = "=== Source Location Trace: ==="
+_SOURCE_LOCATION = re.compile(r"\S+:\d+$")
 _HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
 _ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
 """Only the trace tells of it: gRPC's clients hang up without an alert when they distrust a CA."""
@@ -149,7 +151,7 @@ def handshake_failures_logged() -> Iterator[None]:
 def _read(source: int) -> None:
     limit, abandoned = LogLimit(time.monotonic), LogLimit(time.monotonic)
     with os.fdopen(source, errors="replace") as lines:
-        while line := lines.readline(LINE_CHARACTERS_MAX):
+        for line in _without_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
             if not _OF_GRPC.match(line):
                 if limit.allows("", ""):
                     _LOG.warning("native_output", extra={"line": line.strip()[:300]})
@@ -161,6 +163,25 @@ def _read(source: int) -> None:
                 FIRST_CALLS.accepted(accepted[2], int(accepted[1]))
             elif _CONNECTED.search(line):
                 CONNECTIONS.report()
+
+
+def _without_traces(lines: Iterable[str]) -> Iterator[str]:
+    """Yield the lines without the source locations that recent releases of gRPC put into errors.
+
+    A trace cuts a line in two. The first part is yielded at once, because nothing announces a trace.
+    If there is text after the trace, the whole line is yielded as well.
+    """
+    start, in_trace = "", False
+    for line in lines:
+        if line.startswith(_TRACE):
+            in_trace = True
+        elif not in_trace or _OF_GRPC.match(line):
+            start, in_trace = line, False
+            yield line
+        elif not _SOURCE_LOCATION.match(line):
+            in_trace = False
+            if line.strip():
+                yield start.rstrip() + line
 
 
 def _watch(stopped: threading.Event) -> None:

@@ -8,7 +8,9 @@ from contextlib import suppress
 import pytest
 from confluent_kafka import Producer
 
+from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.sync import Admin
+from streamlog.client.transport import TransportError
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENCE_S
 
@@ -63,3 +65,13 @@ def test_other_visitors_cause_no_warning(kafka_node):
         admin.list_topics()
         until(lambda: lines(kafka_node, "connection_without_call", source), "the idle client")
     assert not lines(kafka_node, WARNING, source)
+
+
+async def test_a_native_client_at_the_kafka_port_is_told_so(kafka_node):
+    channel = GrpcConnector().connect(kafka_node.kafka_bootstrap)
+    try:
+        with pytest.raises(TransportError) as failure:
+            await channel.unary("/grpc.health.v1.Health/Check", b"", PATIENCE_S * 1_000)
+    finally:
+        await channel.close()
+    assert "may be a port for Kafka's clients" in failure.value.message

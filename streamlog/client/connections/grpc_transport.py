@@ -76,9 +76,11 @@ _HUNG_UP_ON_TLS: Final = (
     f"{_HUNG_UP}, or one whose certificate has a key other than {OWN_KEYS_TEXT}; its log says which"
 )
 """A server with a recent gRPC does not even show a certificate that it cannot use."""
+_KAFKA_PORT: Final = "this may be a port for Kafka's clients, and this client needs the native port"
 _LIKELY: Final = {
-    "Socket closed": _HUNG_UP,
-    "Connection reset": _HUNG_UP,
+    "Socket closed": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
+    "Connection reset": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
+    "missing selected ALPN": _KAFKA_PORT,
     "Too many open files": "this process has as many as it may: raise ulimit -n, or share a Client",
 }
 """What is behind words of gRPC when it could not connect."""

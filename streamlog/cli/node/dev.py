@@ -6,7 +6,7 @@ import asyncio
 import shlex
 import signal
 import tempfile
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -14,6 +14,7 @@ import typer
 
 from streamlog.cli.console import EXTRA, serving_console
 from streamlog.cli.failure import CommandFailed
+from streamlog.cli.node.client_warnings import ClientWarnings
 from streamlog.cli.node.dev_access import add_profile, provide_api_key, remove_profiles
 from streamlog.cli.node.kept_cluster import nodes_to_start, starts_secure
 from streamlog.cli.node.local_cluster import ADMIN, HOST, LocalCluster
@@ -90,6 +91,7 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
 
     ports = range(port, port + nodes)
     cluster = LocalCluster(directory, nodes, ports, secure=secure, kafka=True, defaults=AS_IN_KAFKA)
+    warnings = ClientWarnings(map(cluster.log_of, cluster.addresses))
 
     async def start() -> None:
         await cluster.start()
@@ -118,7 +120,7 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
                 async with AsyncExitStack() as stack:
                     console = await serve_console(cluster, port + 3 * nodes, stack)
                     typer.echo(f"{console}\n{greeting(cluster, profile)}")
-                    await watch(cluster, stop)
+                    await watch(cluster, stop, warnings)
                     typer.echo("stopping")
         finally:
             if profile:
@@ -181,16 +183,16 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
     )
 
 
-async def watch(cluster: LocalCluster, stop: asyncio.Event) -> None:
-    """Until it is told to stop. A node that ends is reported; when none is left, raises."""
+async def watch(cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarnings) -> None:
+    """Report warnings and nodes that end, until `stop` is set. Raises when no node is left."""
     watched = list(cluster.addresses)
     while watched and not stop.is_set():
         for node in [node for node in watched if cluster.exit_code(node) is not None]:
             watched.remove(node)
             typer.echo(cluster.how_it_ended(node), err=True)
-        try:
+        with suppress(TimeoutError):
             await asyncio.wait_for(stop.wait(), WATCH_PAUSE_SECONDS)
-        except TimeoutError:
-            continue
+        for warning in await asyncio.to_thread(warnings.read_new):
+            typer.echo(warning, err=True)
     if not stop.is_set():
         raise CommandFailed("no node is left")

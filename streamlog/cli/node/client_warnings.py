@@ -1,0 +1,57 @@
+"""Finds the warnings about misconfigured Kafka clients in the logs of a local cluster.
+
+Such a client only reports a timeout or a disconnection. The node knows the cause, but the user of
+`streamlog dev` does not see its log.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+READ_BYTES_MAX: Final = 1 << 20
+"""The most that one call reads of each log."""
+WARNINGS_MAX: Final = 100
+_WARNING: Final = re.compile(
+    r'(?:\S+ \[warning *\] |\{"event": ")(kafka_client_at_grpc_port|kafka_topic_not_created)\b'
+)
+"""Matches the start of a line in either format of the log."""
+_TOPIC: Final = re.compile(r'(?: topic=|"topic": )(\S+)')
+
+
+class ClientWarnings:
+    """Follows the logs from their present end, so that earlier runs are left out."""
+
+    def __init__(self, logs: Iterable[Path]) -> None:
+        self._positions = dict.fromkeys(logs, 0)
+        self._seen: set[tuple[str, ...]] = set()
+        for log in self._positions:
+            with suppress(OSError):
+                self._positions[log] = log.stat().st_size
+
+    def read_new(self) -> list[str]:
+        """Return the new warnings with their log's name. Each event comes once for each topic."""
+        found = []
+        for log in self._positions:
+            for line in self._new_lines(log):
+                if (warning := _WARNING.match(line)) and len(self._seen) < WARNINGS_MAX:
+                    subject = (warning[1], *_TOPIC.findall(line))
+                    if subject not in self._seen:
+                        self._seen.add(subject)
+                        found.append(f"{log}: {line}")
+        return found
+
+    def _new_lines(self, log: Path) -> list[str]:
+        try:
+            with log.open("rb") as file:
+                file.seek(self._positions[log])
+                data = file.read(READ_BYTES_MAX)
+        except OSError:
+            return []
+        if len(data) < READ_BYTES_MAX or b"\n" in data:
+            data = data[: data.rfind(b"\n") + 1]  # The node is still writing the rest.
+        self._positions[log] += len(data)
+        return data.decode(errors="replace").splitlines()

@@ -53,7 +53,7 @@ from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, reusabl
 from streamlog.client.queues import queue as aio_queue
 from streamlog.client.queues import request_reply
 from streamlog.client.queues.blocking_handlers import in_threads
-from streamlog.client.queues.handlers import FinalErrors, RunOptions
+from streamlog.client.queues.handlers import FinalErrors, RunAlone, RunOptions
 from streamlog.client.queues.message import Duration, Message
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
@@ -516,6 +516,7 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         time_limit: Duration | None = None,
         final: FinalErrors = (),
         on_stuck: Callable[[Message[bool]], object] | None = None,
+        run_alone: RunAlone | None = None,
     ) -> None:
         """Pass each message to a handler in a thread until the worker is stopped.
 
@@ -538,6 +539,8 @@ class Queue(_Blocking, aio=aio_queue.Queue):
                 does. A queue without a dead-letter topic retries the message instead.
             on_stuck: Is called with the message if its handler still runs one second after the time
                 limit. It must not block, but may call `stop` so that the process can be replaced.
+            run_alone: Is called with each message when it arrives, and must not block. If it returns
+                True, the message is handled while this worker holds no other message.
 
         Raises:
             ClientError: The queue cannot be read, or 100 handlers are stuck.
@@ -546,7 +549,7 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         """
         check_functions(on_stuck=on_stuck)
         options = RunOptions.checked(
-            thread_count(handler, concurrency), extend_ms, time_limit, final
+            thread_count(handler, concurrency), extend_ms, time_limit, final, run_alone
         )
         with HandlerThreads("streamlog queue") as threads:
             handle = in_threads(

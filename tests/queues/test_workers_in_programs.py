@@ -34,6 +34,11 @@ def plain(message):
         sys.exit(7)
     if message.value == b"crash":
         os.kill(os.getpid(), signal.SIGKILL)
+    if message.value == b"_exit":
+        os._exit(3)
+    if message.value == b"nap":
+        time.sleep(0.3)
+        return
     if message.value == b"signal":
         time.sleep(0.3)
         signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
@@ -323,6 +328,18 @@ def test_work_replaces_a_process_that_hangs_or_crashes_and_ends_with_an_exit(sho
     assert shop.work("jobs:plain", "-c1", "--time-limit=1").wait(PATIENCE_S) == 7
     assert len(set(shop.events("begun"))) == 3
     assert f"queue_handler_stuck topic={shop.name!r} partition=0 offset=" in shop.log()
+
+
+@pytest.mark.parametrize(("handler", "processes"), [("plain", 1), ("awaited", 2)])
+def test_a_job_that_crashes_its_process_is_the_only_dead_letter(shop, handler, processes):
+    settings = {"lease.ms": "2s", "max.deliveries": 2, "backoff.ms": 0}
+    shop.admin.alter_queue(shop.name, settings=settings)
+    for value in (b"nap", b"crash", b"nap", b"nap"):
+        shop.queue.send(value)
+    shop.work(f"jobs:{handler}", f"--processes={processes}")
+    until(lambda: (now := shop.totals()).acknowledged + now.dead_letters == 4, "all have left")
+    assert shop.totals().acknowledged == 3
+    assert list(shop.dead_letters(1)) == [b"crash"]
 
 
 def test_the_processes_of_work_finish_and_end_when_it_is_killed(shop):

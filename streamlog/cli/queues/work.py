@@ -22,6 +22,7 @@ from streamlog.cli.completion import complete_queues
 from streamlog.cli.failure import EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, echo
+from streamlog.cli.queues.crash_suspects import HeldMessages, Suspects
 from streamlog.cli.queues.worker_process import (
     READY,
     REPLACE,
@@ -136,6 +137,8 @@ class Supervisor:
         self._assignment, self._wanted = assignment, processes
         self._context = get_context("spawn")  # gRPC does not survive a fork.
         self._children: dict[BaseProcess, Connection] = {}
+        self._suspects = Suspects()
+        self._held: dict[BaseProcess, HeldMessages] = {}
         self._ready: set[BaseProcess] = set()
         self._retiring: set[BaseProcess] = set()
         self._signals = 0
@@ -182,12 +185,13 @@ class Supervisor:
             return
         for _ in range(self._wanted - len(self._children)):
             ours, theirs = self._context.Pipe()
+            held = HeldMessages(self._suspects, self._assignment.concurrency)
             child = self._context.Process(
-                target=run_worker_process, args=(self._assignment, theirs)
+                target=run_worker_process, args=(self._assignment, theirs, held)
             )
             child.start()
             theirs.close()
-            self._children[child] = ours
+            self._children[child], self._held[child] = ours, held
 
     def _attend(self, child: BaseProcess) -> None:
         """Read what a child reports, and deal with its end."""
@@ -201,7 +205,11 @@ class Supervisor:
             return
         pipe.close()
         del self._children[child]
-        is_replaced = child in self._retiring or (code < 0 and child in self._ready)
+        held = self._held.pop(child)
+        has_crashed = code < 0 and child in self._ready
+        if has_crashed:
+            held.note_crash()
+        is_replaced = has_crashed or child in self._retiring
         self._ready.discard(child)
         self._retiring.discard(child)
         if self._is_stopping or self._signals:

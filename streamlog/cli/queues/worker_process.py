@@ -19,6 +19,7 @@ from pkgutil import resolve_name
 from typing import Any, Final
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.cli.queues.crash_suspects import HeldMessages
 from streamlog.cli.target import Target
 
 READY: Final = "ready"
@@ -41,7 +42,7 @@ class Assignment:
     final: tuple[str, ...]
 
 
-def run_worker_process(assignment: Assignment, parent: Connection) -> None:
+def run_worker_process(assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
     """Work until a signal comes or the parent is gone. A failure is reported to the parent."""
     from streamlog.client import ClientError
 
@@ -50,7 +51,7 @@ def run_worker_process(assignment: Assignment, parent: Connection) -> None:
     try:
         # The first two entries are the standard library, which a user's queue.py must not hide.
         sys.path.insert(2, str(Path.cwd()))
-        worker = _Worker(assignment, parent)
+        worker = _Worker(assignment, parent, held)
         _show_logs()
         worker.run()
     except (CommandFailed, ClientError) as error:
@@ -74,7 +75,7 @@ def _report(parent: Connection, report: object) -> None:
 class _Worker:
     """The handler with its queue. Raises CommandFailed if a name cannot be imported."""
 
-    def __init__(self, assignment: Assignment, parent: Connection) -> None:
+    def __init__(self, assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
         self._assignment, self._parent = assignment, parent
         self._handler = _imported(assignment.handler)
         if not callable(self._handler):
@@ -84,6 +85,7 @@ class _Worker:
             "concurrency": assignment.concurrency,
             "time_limit": assignment.time_limit_s,
             "final": tuple(map(_exception_class, assignment.final)),
+            "run_alone": held.note_arrival,
         }
 
     def run(self) -> None:

@@ -18,7 +18,13 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, Protocol
 
-from streamlog.client.arguments import Milliseconds, as_ms, check_range, whole_number
+from streamlog.client.arguments import (
+    Milliseconds,
+    as_ms,
+    check_functions,
+    check_range,
+    whole_number,
+)
 from streamlog.client.callbacks import log_failure, name_of, own_error
 from streamlog.client.errors import ClientError, FinalError, TimeLimitExceeded
 from streamlog.client.queues.message import (
@@ -38,6 +44,7 @@ CANCEL_S: Final = 3.0
 TIME_LIMIT_MS_MAX: Final = 30 * 86_400_000
 
 FinalErrors = type[Exception] | tuple[type[Exception], ...]
+RunAlone = Callable[[Message[Any]], bool]
 
 HANDLING: Final[ContextVar[Handlers | None]] = ContextVar("streamlog.client.run", default=None)
 """The run whose handler is the current code. Handler threads inherit it."""
@@ -62,12 +69,19 @@ class RunOptions:
     extend_s: float
     time_limit_s: float | None
     final: tuple[type[Exception], ...]
+    run_alone: RunAlone | None
 
     @classmethod
     def checked(
-        cls, concurrency: int, extend_ms: Milliseconds, time_limit: Duration | None, final: object
+        cls,
+        concurrency: int,
+        extend_ms: Milliseconds,
+        time_limit: Duration | None,
+        final: object,
+        run_alone: RunAlone | None = None,
     ) -> RunOptions:
         """Raises TypeError, ValueError."""
+        check_functions(run_alone=run_alone)
         concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
         extend_ms = as_ms(extend_ms)
         check_range("extend_ms", extend_ms, 0, inf)
@@ -78,7 +92,9 @@ class RunOptions:
         if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
             raise TypeError(f"final is {final!r}; give a subclass of Exception, or a tuple of them")
         extend_s = max(extend_ms, limit_ms or 0) / 1_000
-        return cls(concurrency, extend_s, limit_ms and limit_ms / 1_000, (FinalError, *kinds))
+        return cls(
+            concurrency, extend_s, limit_ms and limit_ms / 1_000, (FinalError, *kinds), run_alone
+        )
 
 
 def close_in_background(close: Coroutine[Any, Any, None]) -> None:
@@ -182,9 +198,38 @@ class Handlers:
                 _LOG.warning("queue_call_failed", extra={"error": str(error)})
                 await asyncio.sleep(RETRY_S)
                 continue
+            if alone := self._pick_alone(messages):
+                self._free -= 1
+                others = [each for each in messages if each is not alone]
+                # A stop cancels only this wait, and the task then releases the message.
+                await asyncio.wait([self._start(self._handle_alone(alone, others))])
+                continue
             self._free -= len(messages)
             for message in messages:
                 self._start(self._handle(message))
+
+    def _pick_alone(self, messages: list[Message[Any]]) -> Message[Any] | None:
+        """Show each message to `run_alone`, and return the first one that it chooses."""
+        if (run_alone := self._options.run_alone) is None:
+            return None
+        try:
+            chosen = [each for each in messages if run_alone(each)]
+        except Exception as error:
+            self.stop(error)
+            return None
+        return chosen[0] if chosen else None
+
+    async def _handle_alone(self, message: Message[Any], others: list[Message[Any]]) -> None:
+        """Handle a message once this worker holds no other lease, which a crash would use up."""
+        keeping = self._start(self._keep_lease(message))
+        try:
+            if others:
+                await self._settle(others[0], self._queue.release(others))
+            own = {self._taking, keeping, asyncio.current_task()}
+            await self._until(lambda: self._is_stopping or self._tasks.keys() <= own)
+        finally:
+            keeping.cancel()
+        await self._handle(message)
 
     async def _handle(self, message: Message[Any]) -> None:
         if self._is_stopping:

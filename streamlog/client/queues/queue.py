@@ -29,6 +29,7 @@ from streamlog.client.queues.handlers import (
     HANDLING,
     FinalErrors,
     Handlers,
+    RunAlone,
     RunOptions,
     close_in_background,
 )
@@ -225,6 +226,7 @@ class Queue:
         extend_ms: Milliseconds = 3_600_000,
         time_limit: Duration | None = None,
         final: FinalErrors = (),
+        run_alone: RunAlone | None = None,
     ) -> None:
         """Pass each message to a handler until the worker is stopped.
 
@@ -244,13 +246,16 @@ class Queue:
                 counts as failed.
             final: Exception classes that make a message a dead letter at once. FinalError always
                 does. A queue without a dead-letter topic retries the message instead.
+            run_alone: Is called with each message when it arrives, and must not block. If it returns
+                True, the message is handled while this worker holds no other message.
 
         Raises:
             ClientError: The queue cannot be read, for example because it does not exist.
             SystemExit: A handler exited, or the process got SIGTERM (code 143).
             WrongUse: This object already runs a handler.
         """
-        await self._run_with(handler, RunOptions.checked(concurrency, extend_ms, time_limit, final))
+        options = RunOptions.checked(concurrency, extend_ms, time_limit, final, run_alone)
+        await self._run_with(handler, options)
 
     async def _run_with(
         self,

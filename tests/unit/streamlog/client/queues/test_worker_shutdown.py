@@ -178,3 +178,26 @@ async def test_a_call_that_comes_too_late_is_logged_once(world, caplog, call):
             await getattr(late, call)()
             await again.ack()
     assert lost_leases(caplog) == [("orders", 1, 1)]
+
+
+@pytest.mark.parametrize("stop_at_s", [5, 30])
+@simulated
+async def test_a_message_that_runs_alone_waits_under_its_lease(world, stop_at_s):
+    async def handle(message):
+        leased = (await world.admin.describe_queue("q")).leased
+        begun.append((message.value, message.deliveries, leased))
+        await asyncio.sleep(8)
+
+    async with await furnished(world, b"2") as client:
+        queue, begun = client.queue("q"), []
+        asyncio.get_running_loop().call_later(stop_at_s, queue.stop)
+        work = queue.run(handle, run_alone=lambda each: each.value == b"alone")
+        running = asyncio.ensure_future(work)
+        await asyncio.sleep(1)
+        for value in (b"alone", b"4"):
+            await world.store("orders", value)
+        await running
+        if stop_at_s == 5:
+            assert await remaining(world) == {b"alone": 1, b"4": 1}
+        else:
+            assert begun[2:] == [(b"alone", 1, 1), (b"4", 1, 1)]

@@ -342,6 +342,15 @@ def test_a_job_that_crashes_its_process_is_the_only_dead_letter(shop, handler, p
     assert list(shop.dead_letters(1)) == [b"crash"]
 
 
+@pytest.mark.parametrize("handler", ["plain", "awaited"])
+def test_work_treats_an_exit_that_bypasses_python_as_a_crash(shop, handler):
+    for value in (b"_exit", b"exit"):
+        shop.queue.send(value)
+    shop.admin.alter_queue(shop.name, settings={"max.deliveries": 1})
+    assert shop.work(f"jobs:{handler}", "-c1").wait(PATIENCE_S) == 7
+    assert "exited with code 3; starting another" in shop.log()
+
+
 def test_the_processes_of_work_finish_and_end_when_it_is_killed(shop):
     shop.queue.send(b"job")
     process = shop.work("jobs:plain")

@@ -24,6 +24,7 @@ from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, echo
 from streamlog.cli.queues.crash_suspects import HeldMessages, Suspects
 from streamlog.cli.queues.worker_process import (
+    EXITING,
     READY,
     REPLACE,
     STOP_SIGNALS,
@@ -141,6 +142,7 @@ class Supervisor:
         self._held: dict[BaseProcess, HeldMessages] = {}
         self._ready: set[BaseProcess] = set()
         self._retiring: set[BaseProcess] = set()
+        self._exiting: set[BaseProcess] = set()
         self._signals = 0
         self._is_stopping = self._was_announced = False
         self._start_at_s = 0.0
@@ -206,12 +208,13 @@ class Supervisor:
         pipe.close()
         del self._children[child]
         held = self._held.pop(child)
-        has_crashed = code < 0 and child in self._ready
+        has_crashed = child in self._ready and (code < 0 or child not in self._exiting)
         if has_crashed:
             held.note_crash()
         is_replaced = has_crashed or child in self._retiring
         self._ready.discard(child)
         self._retiring.discard(child)
+        self._exiting.discard(child)
         if self._is_stopping or self._signals:
             return
         why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
@@ -227,6 +230,8 @@ class Supervisor:
     def _on_report(self, child: BaseProcess, report: Any) -> None:
         if report == REPLACE:
             self._retiring.add(child)
+        elif report == EXITING:
+            self._exiting.add(child)
         elif report != READY:
             self._failure = self._failure or CommandFailed(*report)
         else:

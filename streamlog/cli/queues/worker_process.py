@@ -26,6 +26,8 @@ READY: Final = "ready"
 """A child reports this when it has imported the handler."""
 REPLACE: Final = "replace"
 """A child reports this when it stops although the command goes on."""
+EXITING: Final = "exiting"
+"""A child reports this when it ends by itself. An end without this report is a crash."""
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries", "reason", "error")
 
@@ -48,6 +50,7 @@ def run_worker_process(assignment: Assignment, parent: Connection, held: HeldMes
 
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Nothing is leased yet, so it can simply end.
     threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+    pid = os.getpid()
     try:
         # The first two entries are the standard library, which a user's queue.py must not hide.
         sys.path.insert(2, str(Path.cwd()))
@@ -58,6 +61,9 @@ def run_worker_process(assignment: Assignment, parent: Connection, held: HeldMes
         failure = error if isinstance(error, CommandFailed) else CommandFailed(str(error))
         _report(parent, (failure.message, failure.exit_code))
         sys.exit(failure.exit_code)
+    finally:
+        if os.getpid() == pid:  # A handler may have forked this process.
+            _report(parent, EXITING)
 
 
 def _end_with(parent: Connection) -> None:

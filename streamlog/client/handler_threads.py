@@ -12,11 +12,12 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import copy_context
+from inspect import isasyncgenfunction, isgeneratorfunction
 from queue import SimpleQueue
 from typing import Any, Final, Self, TypeVar
 
 from streamlog.client.arguments import check_functions, whole_number
-from streamlog.client.callbacks import call_plain
+from streamlog.client.callbacks import call_plain, name_of
 from streamlog.client.errors import TimeLimitExceeded
 
 THREADS_MAX: Final = 1_000
@@ -27,10 +28,21 @@ INTERRUPT_GRACE_S: Final = 1.0
 ResultT = TypeVar("ResultT")
 
 
-def thread_count(handler: object, concurrency: object) -> int:
-    """Check the arguments of a blocking worker. Raises TypeError, ValueError."""
+def check_handler(handler: object) -> None:
+    """Raise TypeError unless calling the handler runs its code or returns something to await."""
     if not callable(handler):
         raise TypeError(f"handler is {handler!r}; give a function")
+    for function in (handler, type(handler).__call__):
+        if isgeneratorfunction(function) or isasyncgenfunction(function):
+            raise TypeError(
+                f"the handler {name_of(handler)} is a generator function, so calling it would not"
+                " run its code; give a function without `yield`"
+            )
+
+
+def thread_count(handler: object, concurrency: object) -> int:
+    """Check the arguments of a blocking worker. Raises TypeError, ValueError."""
+    check_handler(handler)
     check_functions(handler=handler)
     return whole_number("concurrency", concurrency, 1, THREADS_MAX)
 

@@ -51,6 +51,9 @@ def plain(message):
         time.sleep(0.02)
     note("done")
 
+def yields(message):
+    yield
+
 async def awaited(message):
     await asyncio.to_thread(plain, message)
 """
@@ -276,6 +279,24 @@ def test_a_blocking_worker_finishes_the_other_handlers(shop, bootstrap, how):
     assert shop.client.list_scheduled(shop.name).total == 1
 
 
+def test_a_blocking_worker_acknowledges_nothing_for_a_generator(shop):
+    def yields(message):
+        yield
+
+    def wrapped(message):
+        shop.queue.stop()
+        return yields(message)
+
+    shop.queue.send(b"job")
+    with pytest.raises(TypeError, match="returned a generator"):
+        shop.queue.run(wrapped)
+    with pytest.raises(TypeError, match="generator function"):
+        shop.queue.run(yields)
+    with pytest.raises(TypeError, match="generator function"), shop.client.serve("t", yields):
+        pass
+    assert shop.totals().acknowledged == 0
+
+
 def test_a_plain_handler_is_interrupted_at_its_time_limit(shop):
     shop.admin.alter_queue(shop.name, settings={"max.deliveries": 1})
     unblocked, interrupted, stuck = threading.Event(), [], []
@@ -374,6 +395,7 @@ def is_running(pid):
     [
         (["jobs.py"], "give MODULE:FUNCTION"),
         (["jobs:plain", "--time-limit=soon"], "--time-limit is 'soon'"),
+        (["jobs:yields"], "TypeError: the handler yields is a generator function"),
         (["jbos:plain"], "there is no module 'jbos'"),
         (["jobs:plain", "--final=jobs:note"], "not a subclass of Exception"),
     ],

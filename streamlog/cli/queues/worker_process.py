@@ -82,11 +82,17 @@ class _Worker:
     """The handler with its queue. Raises CommandFailed if a name cannot be imported."""
 
     def __init__(self, assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
+        from streamlog.client.handler_threads import check_handler
+
         self._assignment, self._parent = assignment, parent
         self._handler = _imported(assignment.handler)
         if not callable(self._handler):
             kind = type(self._handler).__name__
             raise CommandFailed(f"{assignment.handler} is a {kind}, not a function", EXIT_USAGE)
+        try:
+            check_handler(self._handler)
+        except TypeError as error:
+            raise CommandFailed(f"TypeError: {error}", EXIT_USAGE) from None
         self._options: dict[str, Any] = {
             "concurrency": assignment.concurrency,
             "time_limit": assignment.time_limit_s,

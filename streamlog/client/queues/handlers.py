@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Context, ContextVar
 from dataclasses import dataclass
 from math import inf
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Final, Protocol
 
 from streamlog.client.arguments import (
@@ -27,6 +28,7 @@ from streamlog.client.arguments import (
 )
 from streamlog.client.callbacks import log_failure, name_of, own_error
 from streamlog.client.errors import ClientError, FinalError, TimeLimitExceeded
+from streamlog.client.handler_threads import check_handler
 from streamlog.client.queues.message import (
     Duration,
     Message,
@@ -115,8 +117,7 @@ class Handlers:
         *,
         times_itself: bool = False,
     ) -> None:
-        if not callable(handler):
-            raise TypeError(f"handler is {handler!r}; give a function")
+        check_handler(handler)
         self._queue, self._handler, self._options = queue, handler, options
         self._timeout_s = None if times_itself else options.time_limit_s
         self._free = options.concurrency
@@ -260,11 +261,14 @@ class Handlers:
     async def _failure_of(self, message: Message[Any]) -> BaseException | None:
         """Run the handler. Return what it raised, or None if it returned."""
         timeout = asyncio.timeout(self._timeout_s)
+        why = "is no `async def`; streamlog.client.sync takes such"
         try:
             if inspect.isawaitable(work := self._handler(message)):
                 async with timeout:
-                    await work
-                return None
+                    result = await work
+                if not isinstance(result, GeneratorType | AsyncGeneratorType):
+                    return None
+                why = "returned a generator, whose code never ran; give a function without `yield`"
         except GeneratorExit:
             raise
         except BaseException as raised:
@@ -279,7 +283,6 @@ class Handlers:
             if not isinstance(raised, asyncio.CancelledError):
                 self.stop(raised)
             return raised
-        why = "is no `async def`; streamlog.client.sync takes such"
         self.stop(error := TypeError(f"the handler {name_of(self._handler)} {why}"))
         return error
 

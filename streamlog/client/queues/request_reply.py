@@ -26,6 +26,7 @@ from streamlog.client.errors import (
     closed,
     copy_of,
 )
+from streamlog.client.handler_threads import check_handler
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import Producer
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
@@ -184,8 +185,7 @@ class Server:
         concurrency: int,
     ) -> None:
         check_text(queue=queue)
-        if not callable(handler):
-            raise TypeError(f"handler is {handler!r}; give a function")
+        check_handler(handler)
         self._client, self._topic, self._handler = client, topic_name(topic), handler
         self._name = queue or f"{topic}.servers"
         self._concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)

@@ -172,3 +172,27 @@ async def test_concurrent_sends_share_one_look_at_the_queue(world):
     sends = (client.queue("missing").send(b"") for _ in range(5))
     errors = await asyncio.gather(*sends, return_exceptions=True)
     assert ({type(each) for each in errors}, world.calls["DescribeQueue"]) == ({QueueUnknown}, 1)
+
+
+def yields(message):
+    yield message
+
+
+async def yields_later(message):
+    yield message
+
+
+class Yields:
+    def __call__(self, message):
+        yield message
+
+
+@pytest.mark.parametrize("handler", [yields, yields_later, Yields()])
+@simulated
+async def test_a_generator_function_is_refused_as_a_handler(world, handler):
+    async with await furnished(world) as client:
+        with pytest.raises(TypeError, match="generator function"):
+            await client.queue("q").run(handler)
+        with pytest.raises(TypeError, match="generator function"):
+            client.serve("t", handler)
+    assert (await world.admin.describe_queue("q")).totals.deliveries == 0

@@ -8,6 +8,8 @@ import sys
 import textwrap
 import threading
 import time
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -19,7 +21,7 @@ from tests.integration.conftest import bootstrap, topic
 
 PATIENCE_S = 60
 HANDLERS = """
-import asyncio, os, signal, sys, threading, time
+import asyncio, os, signal, subprocess, sys, threading, time
 from pathlib import Path
 
 def note(word):
@@ -39,6 +41,9 @@ def plain(message):
     if message.value == b"nap":
         time.sleep(0.3)
         return
+    if message.value == b"tool":
+        script = 'echo tool $$ >> events; until [ -e go ]; do sleep 0.05; done'
+        subprocess.run(["sh", "-c", script], check=True)
     if message.value == b"signal":
         time.sleep(0.3)
         signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
@@ -123,6 +128,7 @@ class Shop:
         self.queue, self.processes = client.queue(name), []
         (folder / "jobs.py").write_text(HANDLERS)
         (folder / "events").touch()
+        (folder / "log").touch()
 
     def start(self, *command):
         with (self.folder / "log").open("a") as log:
@@ -162,6 +168,10 @@ def shop(bootstrap, topic, tmp_path):
     with Client(bootstrap) as client:
         made = Shop(client, bootstrap, topic, tmp_path)
         yield made
+    for pid in set(made.events("begun")):
+        with suppress(OSError):  # The children of `queue work` lead their own process groups.
+            if Path(f"/proc/{pid}/cwd").resolve() == tmp_path.resolve():
+                os.killpg(pid, signal.SIGKILL)
     for process in made.processes:
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
@@ -370,6 +380,47 @@ def test_work_treats_an_exit_that_bypasses_python_as_a_crash(shop, handler):
     shop.admin.alter_queue(shop.name, settings={"max.deliveries": 1})
     assert shop.work(f"jobs:{handler}", "-c1").wait(PATIENCE_S) == 7
     assert "exited with code 3; starting another" in shop.log()
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP], ids=lambda each: each.name)
+def test_a_signal_of_the_terminal_spares_the_subprocess_of_a_handler(shop, number):
+    shop.queue.send(b"tool")
+    process = shop.work("jobs:plain")
+    until(lambda: shop.events("tool"), "the subprocess runs")
+    os.killpg(process.pid, number)
+    until(lambda: "stopping" in shop.log() or process.poll() is not None, "it stops")
+    if number == signal.SIGHUP:  # Both the shell and the kernel send one.
+        os.killpg(process.pid, number)
+        time.sleep(0.3)
+    shop.finish_handlers()
+    assert (process.wait(PATIENCE_S), shop.totals().acknowledged) == (0, 1)
+
+
+def test_work_finishes_its_jobs_when_its_terminal_is_closed(shop):
+    shop.queue.send(b"job")
+    terminal, output = os.openpty()
+    command = [*COMMAND, "queue", "work", "-q", shop.name, "jobs:plain"]
+    process = subprocess.Popen(
+        command, cwd=shop.folder, env=shop.environment, stderr=output, start_new_session=True
+    )
+    shop.processes.append(process)
+    until(lambda: shop.events("begun"), "a handler runs")
+    os.close(terminal), os.close(output)
+    process.send_signal(signal.SIGHUP)
+    time.sleep(0.5)
+    shop.finish_handlers()
+    assert (process.wait(PATIENCE_S), shop.totals().acknowledged) == (0, 1)
+
+
+def test_a_second_signal_to_work_kills_the_subprocess_of_a_handler(shop):
+    shop.queue.send(b"tool")
+    process = shop.work("jobs:plain")
+    until(lambda: shop.events("tool"), "the subprocess runs")
+    process.terminate()
+    until(lambda: "stopping" in shop.log(), "it stops")
+    process.terminate()
+    assert process.wait(PATIENCE_S) == 130
+    until(lambda: not is_running(shop.events("tool")[0]), "the subprocess ends")
 
 
 def test_the_processes_of_work_finish_and_end_when_it_is_killed(shop):

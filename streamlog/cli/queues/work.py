@@ -6,13 +6,16 @@ it crashes or when a handler hangs, which a thread cannot.
 
 from __future__ import annotations
 
+import os
 import re
 import signal
+import sys
 import time
 from contextlib import suppress
 from multiprocessing import get_context
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
+from pathlib import Path
 from types import FrameType
 from typing import Annotated, Any, Final
 
@@ -27,9 +30,9 @@ from streamlog.cli.queues.worker_process import (
     EXITING,
     READY,
     REPLACE,
-    STOP_SIGNALS,
     Assignment,
     run_worker_process,
+    stop_signals,
 )
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
@@ -94,8 +97,8 @@ def work(
     """Run a Python function on each message of a queue.
 
     A message is acknowledged when the handler returns, and retried when it raises. A process that
-    crashes, or whose handler ignores the time limit, is replaced. Ctrl-C or SIGTERM lets the running
-    handlers finish. A second one ends them at once.
+    crashes, or whose handler ignores the time limit, is replaced. Ctrl-C, SIGTERM or SIGHUP lets the
+    running handlers finish. A second Ctrl-C or SIGTERM ends them at once.
     """
     if not re.fullmatch(r"[\w.]+:[\w.]+", handler) or handler.startswith("."):
         why = f"the handler is {handler!r}; give MODULE:FUNCTION, such as shop.mails:send"
@@ -131,6 +134,24 @@ def _seconds(time_limit: str | None) -> float | None:
     return limit_ms / 1_000
 
 
+def _say(text: str) -> None:
+    """Print a status line. A terminal that was closed must not end the running handlers."""
+    try:
+        echo(text, err=True)
+    except OSError:
+        with Path(os.devnull).open("w") as nowhere:  # Python flushes the line again at exit.
+            os.dup2(nowhere.fileno(), sys.stderr.fileno())
+
+
+def _kill(child: BaseProcess) -> None:
+    """Kill a child and the subprocesses of its handlers."""
+    assert child.pid is not None
+    child.kill()
+    with suppress(ProcessLookupError, PermissionError):  # It may not have its own group yet.
+        os.killpg(child.pid, signal.SIGKILL)
+    child.join()
+
+
 class Supervisor:
     """Starts the worker processes, replaces them, and stops them together."""
 
@@ -151,14 +172,14 @@ class Supervisor:
 
     def run(self) -> int:
         """Return the exit code when all processes have ended. Raises CommandFailed."""
-        previous = {number: signal.signal(number, self._on_signal) for number in STOP_SIGNALS}
+        previous = {number: signal.signal(number, self._on_signal) for number in stop_signals()}
         try:
             while self._children or not self._is_stopping:
                 if self._signals > 1:
                     return EXIT_INTERRUPTED
                 if self._signals and not self._is_stopping:
                     self._stop()
-                    echo("stopping: waiting for running handlers; repeat to end them", err=True)
+                    _say("stopping: waiting for running handlers; repeat to end them")
                 self._start_missing()
                 # The timeout is for the signals, whose handler only counts them.
                 wait([each for each in self._children.values() if not each.closed], timeout=0.1)
@@ -166,8 +187,7 @@ class Supervisor:
                     self._attend(child)
         finally:
             for child in self._children:
-                child.kill()
-                child.join()
+                _kill(child)
             for number, handler in previous.items():
                 signal.signal(number, handler)
         if self._failure is not None:
@@ -175,7 +195,9 @@ class Supervisor:
         return self._exit_code
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        self._signals += 1
+        # A closing terminal can send SIGHUP twice, which is not a request to hurry.
+        if number != signal.SIGHUP or not self._signals:
+            self._signals += 1
 
     def _stop(self) -> None:
         self._is_stopping = True
@@ -219,11 +241,11 @@ class Supervisor:
             return
         why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
         if is_replaced:
-            echo(f"note: process {child.pid} {why}; starting another", err=True)
+            _say(f"note: process {child.pid} {why}; starting another")
             self._start_at_s = time.monotonic() + RESTART_PAUSE_S
             return
         if self._failure is None:
-            echo(f"stopping: process {child.pid} {why}", err=True)
+            _say(f"stopping: process {child.pid} {why}")
         self._exit_code = EXIT_FAILED if code < 0 else code
         self._stop()
 
@@ -240,4 +262,4 @@ class Supervisor:
                 self._was_announced, each = True, self._assignment
                 processes = "1 process" if self._wanted == 1 else f"{self._wanted} processes"
                 handlers = counted(each.concurrency, "handler")
-                echo(f"working on {each.queue}: {processes}, up to {handlers} in each", err=True)
+                _say(f"working on {each.queue}: {processes}, up to {handlers} in each")

@@ -28,7 +28,6 @@ REPLACE: Final = "replace"
 """A child reports this when it stops although the command goes on."""
 EXITING: Final = "exiting"
 """A child reports this when it ends by itself. An end without this report is a crash."""
-STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries", "reason", "error")
 
 
@@ -44,8 +43,15 @@ class Assignment:
     final: tuple[str, ...]
 
 
+def stop_signals() -> list[signal.Signals]:
+    """Return the signals that stop the command. Under `nohup`, SIGHUP stays ignored."""
+    is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    return [signal.SIGINT, signal.SIGTERM, *([] if is_nohup else [signal.SIGHUP])]
+
+
 def run_worker_process(assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
     """Work until a signal comes or the parent is gone. A failure is reported to the parent."""
+    os.setsid()  # The terminal's signals must not reach the subprocesses of handlers.
     from streamlog.client import ClientError
 
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Nothing is leased yet, so it can simply end.
@@ -126,7 +132,7 @@ class _Worker:
             await queue.run(self._handler, **self._options)
 
     def _stop_on_signals(self, stop: Callable[[], None]) -> Callable[..., None]:
-        """Stop gracefully on any number of signals: a terminal and the parent both send one."""
+        """Stop gracefully on any number of signals: systemd and the parent both send one."""
         pid = os.getpid()
 
         def retire(*_: object) -> None:
@@ -140,7 +146,7 @@ class _Worker:
                 signal.signal(number, signal.SIG_DFL)
                 signal.raise_signal(number)
 
-        for number in STOP_SIGNALS:
+        for number in stop_signals():
             signal.signal(number, on_signal)
         _report(self._parent, READY)
         return retire

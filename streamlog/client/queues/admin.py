@@ -2,24 +2,38 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import Final
 
 from streamlog.client import arguments
 from streamlog.client.arguments import check_text, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.errors import QueueExists, QueueUnknown, TopicExists, TopicUnknown
+from streamlog.client.errors import (
+    PermissionDenied,
+    QueueExists,
+    QueueUnknown,
+    TopicExists,
+    TopicUnknown,
+)
 from streamlog.client.operate.views import view
 from streamlog.client.queues.bindings import Binding, from_message, to_message
 from streamlog.client.queues.calls import call_queues
 from streamlog.model.errors import Reason
 from streamlog.v1 import queue_service_pb2 as pb
-from streamlog.v1.admin_service_pb2 import CreateTopicRequest, CreateTopicResponse
+from streamlog.v1.admin_service_pb2 import (
+    CreateTopicRequest,
+    CreateTopicResponse,
+    DescribeTopicRequest,
+    DescribeTopicResponse,
+)
 
 DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
+NEW_TOPIC_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,11 +164,29 @@ class QueueOperations:
             except TopicUnknown:
                 if not create_topic:
                     raise
+                if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC):
+                    await self._require_topic(dead_letters)  # Validation leaves this one out.
                 await self._create_topics_of(request, partitions)
             if has_own_dead_letters:
                 await self._create_missing_topic(f"{name}.dlq", 1, {"retention.ms": "-1"})
             request.validate_only = False
         return (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created
+
+    async def _require_topic(self, name: str) -> None:
+        """Raise TopicUnknown if the topic is missing and the user is allowed to know that."""
+        method, request = (
+            "/streamlog.v1.AdminService/DescribeTopic",
+            DescribeTopicRequest(name=name),
+        )
+        describe = partial(
+            self._metadata.call_any, method, request, DescribeTopicResponse, idempotent=True
+        )
+        with suppress(PermissionDenied):
+            try:
+                await describe()
+            except TopicUnknown:  # This node may not have heard of a new topic yet.
+                await asyncio.sleep(NEW_TOPIC_S)
+                await describe()
 
     async def _create_topics_of(self, request: pb.CreateQueueRequest, partitions: int) -> None:
         """Create the topics of a definition that the node has found valid in all other respects."""

@@ -196,3 +196,12 @@ async def test_a_generator_function_is_refused_as_a_handler(world, handler):
         with pytest.raises(TypeError, match="generator function"):
             client.serve("t", handler)
     assert (await world.admin.describe_queue("q")).totals.deliveries == 0
+
+
+@simulated
+async def test_a_missing_dead_letter_topic_leaves_no_topic_behind(world):
+    with pytest.raises(TopicUnknown, match="nonesuch"):
+        await world.admin.create_queue("leak", settings={"dead.letter.topic": "nonesuch"})
+    with pytest.raises(TopicUnknown):
+        await world.admin.describe_topic("leak")
+    assert await world.admin.create_queue("leak", settings={"dead.letter.topic": "others"})

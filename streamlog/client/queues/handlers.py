@@ -43,6 +43,8 @@ CONCURRENCY_MAX: Final = 10_000
 RETRY_S: Final = 1.0
 CANCEL_S: Final = 3.0
 """How long a cancelled run waits for the cluster to confirm its last settlements."""
+POLL_ENDS_S: Final = 0.1
+"""How long a cancelled poll gets to end at the node, which does not confirm that it has."""
 TIME_LIMIT_MS_MAX: Final = 30 * 86_400_000
 
 FinalErrors = type[Exception] | tuple[type[Exception], ...]
@@ -130,6 +132,8 @@ class Handlers:
         self._taking: asyncio.Task[None] | None = None
         self._is_stopping = self._is_cancelled = False
         self._error: BaseException | None = None
+        self._gave_back = asyncio.Event()
+        """Set when the last poll, which could lease a returned message again, was given up."""
         self.ended = asyncio.Event()
 
     async def run(self, give_back: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -138,12 +142,12 @@ class Handlers:
             if not self._is_stopping:
                 self._taking = self._start(self._take())
                 await asyncio.wait([self._taking])
-            self._start(give_back())
+            self._start(give_back()).add_done_callback(lambda _: self._gave_back.set())
             await self._until(lambda: not self._tasks)
         except asyncio.CancelledError:
             self.cancel()
             await self._until(lambda: self._taking not in self._tasks)
-            self._start(give_back())
+            self._start(give_back()).add_done_callback(lambda _: self._gave_back.set())
             await self._until(lambda: not self._tasks)
             raise
         finally:
@@ -298,11 +302,14 @@ class Handlers:
             # A queue without a dead-letter topic refuses to reject, and keeps the message.
             if not (is_final and await self._settle(message, queue.reject(message, error))):
                 await self._settle(message, queue.nack(message, error=error))
-        elif _is_request_to_stop(error):
-            await self._settle(message, queue.release(message))
         else:
-            # The attempt counts, or one message could end or hold up workers forever.
-            await self._settle(message, queue.nack(message, delay=0, error=error))
+            if self._is_stopping:
+                await self._gave_back.wait()
+                await asyncio.sleep(POLL_ENDS_S)
+            if _is_request_to_stop(error):
+                await self._settle(message, queue.release(message))
+            else:  # The attempt counts, or one message could end or hold up workers forever.
+                await self._settle(message, queue.nack(message, delay=0, error=error))
 
     async def _settle(self, message: Message[Any], settling: Awaitable[bool]) -> bool:
         """Return whether the cluster took the call."""

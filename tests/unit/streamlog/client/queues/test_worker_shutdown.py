@@ -201,3 +201,17 @@ async def test_a_message_that_runs_alone_waits_under_its_lease(world, stop_at_s)
             assert await remaining(world) == {b"alone": 1, b"4": 1}
         else:
             assert begun[2:] == [(b"alone", 1, 1), (b"4", 1, 1)]
+
+
+@pytest.mark.parametrize("code", [0, "x"])
+@simulated
+async def test_a_worker_that_exits_does_not_lease_that_message_again(world, code):
+    async def handle(message):
+        await asyncio.sleep(0.1)  # The next poll has reached the node by then.
+        raise SystemExit(code)
+
+    async with await furnished(world) as client:
+        with pytest.raises(SystemExit):
+            await client.queue("q").run(handle)
+        queue = await world.admin.describe_queue("q")
+        assert (queue.totals.deliveries, queue.ready) == (1, 1)

@@ -86,7 +86,8 @@ class Message(Generic[Result]):
     def id(self) -> str:
         """The id that `Queue.send` returned. It is the same in every delivery and after a redrive.
 
-        It is "TOPIC/PARTITION/OFFSET", except for a message that `Queue.send` has delayed.
+        It is "TOPIC/PARTITION/OFFSET", except for a message that `Queue.send` has delayed. Ids
+        of that form repeat after the topic is deleted and recreated.
         """
         for name, value in self.headers:
             if name == ID_HEADER and value:

@@ -423,6 +423,20 @@ def test_a_second_signal_to_work_kills_the_subprocess_of_a_handler(shop):
     until(lambda: not is_running(shop.events("tool")[0]), "the subprocess ends")
 
 
+@pytest.mark.parametrize(
+    ("handler", "message"),
+    [
+        ("jobs.py:plain", "give jobs:plain"),
+        ("./shop/jobs.py:plain", "give shop.jobs:plain"),
+        ("jbos:plain", "there is no module 'jbos'"),
+        ("jobs:plain", "no queue is named 'jobs'"),
+    ],
+)
+def test_work_blames_the_queue_only_if_the_module_exists(shop, handler, message):
+    assert shop.start(*COMMAND, "queue", "work", handler).wait(PATIENCE_S) != 0
+    assert message in shop.log()
+
+
 def test_the_processes_of_work_finish_and_end_when_it_is_killed(shop):
     shop.queue.send(b"job")
     process = shop.work("jobs:plain")
@@ -447,6 +461,8 @@ def is_running(pid):
         (["jobs.py"], "give MODULE:FUNCTION"),
         (["jobs:plain", "--time-limit=soon"], "--time-limit is 'soon'"),
         (["jobs:yields"], "TypeError: the handler yields is a generator function"),
+        (["os:EX_OK"], "os:EX_OK is not a function; its type is int"),
+        (["jobs:plain", "--final=ValueErorr"], "no built-in exception is named 'ValueErorr'"),
         (["jbos:plain"], "there is no module 'jbos'"),
         (["jobs:plain", "--final=jobs:note"], "not a subclass of Exception"),
     ],

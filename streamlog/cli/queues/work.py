@@ -12,6 +12,8 @@ import signal
 import sys
 import time
 from contextlib import suppress
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
 from multiprocessing import get_context
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
@@ -31,6 +33,7 @@ from streamlog.cli.queues.worker_process import (
     READY,
     REPLACE,
     Assignment,
+    no_module,
     run_worker_process,
     stop_signals,
 )
@@ -100,10 +103,15 @@ def work(
     crashes, or whose handler ignores the time limit, is replaced. Ctrl-C, SIGTERM or SIGHUP lets the
     running handlers finish. A second Ctrl-C or SIGTERM ends them at once.
     """
+    module, _, function = handler.partition(":")
+    if module.endswith(".py") and function and not _can_find(module):
+        meant = os.path.relpath(module).removesuffix(".py").replace("/", ".").lstrip(".")
+        why = f"{module!r} is a file name, not a module name; give {meant}:{function}"
+        raise CommandFailed(why, EXIT_USAGE)
     if not re.fullmatch(r"[\w.]+:[\w.]+", handler) or handler.startswith("."):
         why = f"the handler is {handler!r}; give MODULE:FUNCTION, such as shop.mails:send"
         raise CommandFailed(why, EXIT_USAGE)
-    name = handler.partition(":")[0].rpartition(".")[2] if queue is None else queue
+    name = module.rpartition(".")[2] if queue is None else queue
     assignment = Assignment(
         target, name, handler, concurrency, _seconds(time_limit), tuple(final or ())
     )
@@ -117,8 +125,26 @@ def work(
                 if final and not settings.get("dead.letter.topic"):
                     raise CommandFailed(f"--final needs a dead.letter.topic, and {name} has none")
 
-    run(check_queue(), target)
+    try:
+        run(check_queue(), target)
+    except CommandFailed:
+        if queue is None and not _can_find(module):  # The queue's name has the same typo.
+            raise no_module(module) from None
+        raise
     raise typer.Exit(Supervisor(assignment, processes).run())
+
+
+def _can_find(module: str) -> bool:
+    """Return whether a module seems to exist. Importing it would run its code in this process."""
+    first, *rest = module.split(".")
+    if not first.isidentifier():
+        return False
+    spec = PathFinder.find_spec(first, [str(Path.cwd())]) or find_spec(first)
+    for part in rest:
+        if spec is None or spec.submodule_search_locations is None:
+            return False
+        spec = PathFinder.find_spec(part, list(spec.submodule_search_locations))
+    return spec is not None
 
 
 def _seconds(time_limit: str | None) -> float | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import inspect
 import logging
 import os
@@ -94,7 +95,8 @@ class _Worker:
         self._handler = _imported(assignment.handler)
         if not callable(self._handler):
             kind = type(self._handler).__name__
-            raise CommandFailed(f"{assignment.handler} is a {kind}, not a function", EXIT_USAGE)
+            why = f"{assignment.handler} is not a function; its type is {kind}"
+            raise CommandFailed(why, EXIT_USAGE)
         try:
             check_handler(self._handler)
         except TypeError as error:
@@ -152,25 +154,34 @@ class _Worker:
         return retire
 
 
+def no_module(module: str) -> CommandFailed:
+    """Return the error for a module that cannot be found."""
+    why = f"there is no module {module!r} in {Path.cwd()} or on PYTHONPATH"
+    return CommandFailed(why, EXIT_USAGE)
+
+
 def _imported(name: str) -> Any:
     module, _, attribute = name.partition(":")
     try:
         found = resolve_name(f"{module}:")
     except Exception as error:
         if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
-            why = f"there is no module {module!r} in {Path.cwd()} or on PYTHONPATH"
-            raise CommandFailed(why, EXIT_USAGE) from None
+            raise no_module(module) from None
         traceback.print_exc()
         raise CommandFailed(f"importing {module} raised {type(error).__name__}: {error}") from None
     try:
         return resolve_name(name)
     except (AttributeError, ValueError):
-        where = getattr(found, "__file__", None) or "built in"
-        raise CommandFailed(f"{module} ({where}) has no {attribute!r}", EXIT_USAGE) from None
+        where = f" ({file})" if (file := getattr(found, "__file__", None)) else ""
+        why = f"the module {module}{where} does not define {attribute!r}"
+        raise CommandFailed(why, EXIT_USAGE) from None
 
 
 def _exception_class(name: str) -> type[Exception]:
     module, _, attribute = name.rpartition(":" if ":" in name else ".")
+    if not module and not hasattr(builtins, attribute):
+        why = f"no built-in exception is named {name!r}; for your own, give --final MODULE:CLASS"
+        raise CommandFailed(why, EXIT_USAGE)
     found = _imported(f"{module or 'builtins'}:{attribute}")
     if not (isinstance(found, type) and issubclass(found, Exception)):
         raise CommandFailed(f"--final {name} is not a subclass of Exception", EXIT_USAGE)

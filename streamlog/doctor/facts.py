@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         TopicDescription,
         TopicListing,
     )
+    from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
 
 CLUSTER: Final = "the cluster"
 TOPICS: Final = "topics"
@@ -69,6 +70,8 @@ class Facts:
     principal: str = ""
     """Who asked."""
     gaps: Sequence[Gap] = ()
+    sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
+    """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
 
     @property
     def nodes(self) -> Sequence[NodeDescription]:

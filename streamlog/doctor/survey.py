@@ -26,6 +26,7 @@ from streamlog.client import (
     QueueUnknown,
     TopicUnknown,
 )
+from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
 from streamlog.doctor.facts import (
     CLUSTER,
     DEAD_LETTERS,
@@ -123,7 +124,7 @@ class Survey:
         if cluster is None and all(gap.cause is not Cause.RIGHTS for gap in self.gaps):
             return Facts(self._now_ms, gaps=tuple(self.gaps))
         facts, principal = await asyncio.gather(self.nodes(cluster), self._rights(cluster))
-        groups, (queues, dead_letters) = await asyncio.gather(self._groups(), self._queues())
+        groups, (queues, dead) = await asyncio.gather(self._groups(), self._queues())
         behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
         described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
         return replace(
@@ -131,7 +132,8 @@ class Survey:
             described=described,
             groups=groups,
             queues=queues,
-            dead_letters=dead_letters,
+            dead_letters={k: each for k, each in dead.items() if isinstance(each, int)},
+            sqs_dead_letters={k: each for k, each in dead.items() if not isinstance(each, int)},
             principal=principal,
             gaps=tuple(self.gaps),
         )
@@ -140,11 +142,17 @@ class Survey:
         names = [each.name for each in await self.ask("groups", self.admin.list_groups) or ()]
         return list((await self.ask_each("group", names, self.admin.describe_group)).values())
 
-    async def _queues(self) -> tuple[Sequence[QueueDescription], dict[str, int]]:
+    async def _queues(
+        self,
+    ) -> tuple[Sequence[QueueDescription], dict[str, int | SqsDeadLetterQueue]]:
         queues = await self.ask("queues", self.admin.list_queues) or ()
-        count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
         names = [each.name for each in queues if each.totals.dead_letters]
-        return queues, await self.ask_each(DEAD_LETTERS, names, count)
+        return queues, await self.ask_each(DEAD_LETTERS, names, self._dead_letters)
+
+    async def _dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
+        """Return the SQS dead-letter queue that holds a queue's dead letters, or else their number."""
+        count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
+        return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
 
     async def _rights(self, cluster: ClusterDescription | None) -> str:
         """Who asks. Lists leave out silently what a user may not see, so that is noted here."""

@@ -127,3 +127,25 @@ def test_without_a_report_the_page_names_no_record_and_offers_no_skip(visitor, c
         consumer.commit()
         until(lambda: "not known which" in visitor.read("/group", group=name), "it is stuck")
         assert not re.search("WAITING|Skip this", visitor.read("/group", group=name))
+
+
+def test_an_sqs_dead_letter_queue_is_shown_as_it_is_and_is_not_redriven(visitor, client, name):
+    admin, source, dead = client.admin(), f"sqs.{name}", f"sqs.{name}-dead"
+    for each, settings in ((dead, {}), (source, {"dead.letter.topic": dead})):
+        admin.create_topic(each, partitions=1)
+        admin.create_queue(each, topic=each, settings=settings)
+    for _ in range(3):
+        client.producer().send(source, b"spoiled")
+        client.queue(source).reject(client.queue(source).receive(1, timeout_ms=60_000))
+    until(lambda: admin.describe_queue(dead).backlog == 3, "all are dead")
+    with client.queue(dead) as queue:
+        queue.ack(queue.receive(1, timeout_ms=60_000))
+    page = visitor.read("/queue", queue=source)
+    assert f"{dead}, which holds 2 messages" in page
+    assert ("StartMessageMoveTask" in page, "Redrive " in page) == (True, False)
+    rows = re.findall("<tr>.*?</tr>", visitor.open("/queues", q=source).text, re.DOTALL)
+    (row,) = (each for each in rows if f">{source}<" in each)
+    assert re.sub("<[^>]*>", " ", row).split()[-1] == "2"
+    refused = visitor.submit(f"/queue?queue={source}", action="redrive", count="3")
+    assert (refused.status_code, "processed twice" in refused.text) == (400, True)
+    assert admin.describe_queue(source).totals.redriven == 0

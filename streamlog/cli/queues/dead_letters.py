@@ -31,9 +31,11 @@ from streamlog.model.places import TIMES
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, DeadLetter
+    from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
 
 PREVIEW_LETTERS: Final = 10
 CELL_CHARACTERS: Final = 40
+_HISTORY: Final = "This command also shows dead letters that SQS clients have moved or deleted."
 
 Limit = Annotated[int | None, number_option("-n", "--number", meaning="Only the oldest so many.")]
 Preview = Annotated[
@@ -111,6 +113,7 @@ async def list_letters(
     say(text, list(map(_content, letters)), output)
     if len(letters) == limit:
         typer.echo(f"note: stopped at {limit}; -n shows more", err=True)
+    await _note_sqs(admin, queue, _HISTORY)
 
 
 async def show(
@@ -130,6 +133,7 @@ async def show(
     lines = [*_cells(found[0]).items(), *headers]
     text = aligned([list(map(_text, column)) for column in zip(*lines, strict=True)])
     say(text, _content(found[0]), output)
+    await _note_sqs(admin, queue, _HISTORY)
 
 
 @_filtered
@@ -142,6 +146,12 @@ async def redrive(
     rate: Annotated[
         int | None, number_option("--rate", high=RATE_MAX, meaning="At most so many a second.")
     ] = None,
+    allow_duplicates: Annotated[
+        bool,
+        typer.Option(
+            "--allow-duplicates", help="Redrive although the queue has an SQS dead-letter queue."
+        ),
+    ] = False,
     yes: Yes = False,
     dry_run: Preview = False,
     output: OutputOption = Output.TABLE,
@@ -150,7 +160,11 @@ async def redrive(
 
     Other readers of the topic do not get them again. Each is redriven once: after an interruption,
     the same command goes on with the rest.
+
+    For a queue with an SQS dead-letter queue, use a message move task instead.
     """
+    if not allow_duplicates and (in_sqs := await _in_sqs(admin, queue)):
+        raise CommandFailed(f"{in_sqs.redrive_warning} To redrive anyway, add --allow-duplicates.")
     act = partial(admin.redrive_dead_letters, queue, where=where, per_second=rate)
     first = partial(admin.list_dead_letters, queue, where=where)
     await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
@@ -172,9 +186,21 @@ async def purge(
     They are neither listed nor redriven any more. Their topic, which other queues may share, keeps
     its records until retention or 'streamlog topic trim' deletes them.
     """
+    await _note_sqs(admin, queue, "This command does not remove them from there. PurgeQueue does.")
     act = partial(admin.purge_dead_letters, queue, where=where)
     first = partial(admin.list_dead_letters, queue, where=where)
     await _resolve("purge", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
+
+
+async def _in_sqs(admin: Admin, queue: str) -> SqsDeadLetterQueue | None:
+    from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
+
+    return await sqs_dead_letter_queue(admin, queue)
+
+
+async def _note_sqs(admin: Admin, queue: str, consequence: str) -> None:
+    if in_sqs := await _in_sqs(admin, queue):
+        typer.echo(f"note: {in_sqs.summary} {consequence}", err=True)
 
 
 async def _resolve(

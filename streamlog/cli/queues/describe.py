@@ -23,6 +23,7 @@ from streamlog.model.settings.setting import readable
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, QueueDescription
+    from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
 
 _COUNTS: Final = ("backlog", "ready", "leased", "delayed", "unread", "oldest_age_ms")
 DEAD_LETTERS_COUNTED_MAX: Final = 1_000
@@ -56,7 +57,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
     told = await admin.describe_queue(queue)
-    waiting = await _dead_letters_waiting(admin, told)
+    waiting, in_sqs = await _dead_letters_waiting(admin, told)
     content = {**asdict(told), **_row(told), **definition_of(told), "dead_letters_waiting": waiting}
     del content["name"]
     findings = [*([f"paused {told.paused}"] if told.paused else []), *told.problems]
@@ -71,26 +72,33 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
         *(f"! {printable(each)}" for each in findings),
     ]
     counts = table([content], [*_COUNTS, "waiting_receivers"])
-    at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX else ""
+    at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
     stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
     dead = f"dead letters: {stored} waiting, {told.dead:,} not stored yet"
+    if in_sqs:
+        dead += f"\n{in_sqs.summary} {in_sqs.advice}"
     parts = ["\n".join(head), counts, dead, table([content["totals"]]), definition_text(content)]
     say("\n\n".join(parts), content, output)
 
 
-async def _dead_letters_waiting(admin: Admin, queue: QueueDescription) -> int | None:
-    """Count the dead letters that wait, or return None if their topic cannot be read soon."""
+async def _dead_letters_waiting(
+    admin: Admin, queue: QueueDescription
+) -> tuple[int | None, SqsDeadLetterQueue | None]:
+    """Return how many dead letters wait, if that is known soon, and the SQS queue that holds them."""
     from streamlog.client import ClientError
+    from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 
     if "dead.letter.topic" not in queue.settings:
-        return 0
+        return 0, None
     try:
         async with asyncio.timeout(COUNT_TIMEOUT_S):
+            if in_sqs := await sqs_dead_letter_queue(admin, queue):
+                return in_sqs.messages, in_sqs
             return await admin.purge_dead_letters(
                 queue.name, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
-            )
+            ), None
     except (ClientError, TimeoutError):
-        return None
+        return None, None
 
 
 async def watch_queues(

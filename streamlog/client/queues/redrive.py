@@ -58,6 +58,9 @@ class DeadLetterOperations:
         Each is redriven once, also by calls that are repeated or run at the same time. Returns how many
         this one redrove; fewer if an answer was lost.
 
+        For an SQS queue with a RedrivePolicy, use a message move task instead. This call neither sees
+        nor changes what its dead-letter queue holds, so messages could be processed twice.
+
         Args:
             name: Of the queue.
             where: Which of those that are there when it begins.

@@ -20,6 +20,7 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 from streamlog.console.charts import COUNT, STEP_MS, Chart, Points, chart, combined
 from streamlog.console.values import PREVIEW_BYTES
 from streamlog.console.visit import PAGE_ROWS, Page, Visit
@@ -43,7 +44,10 @@ async def queue_list(visit: Visit) -> Response:
         counts = {}
         for name in names:
             with suppress(ClientError):
-                counts[name] = await _count(visit, name, DeadLetterFilter())
+                if (in_sqs := await sqs_dead_letter_queue(visit.admin, name)) is None:
+                    counts[name] = await _count(visit, name, DeadLetterFilter())
+                elif in_sqs.messages is not None:
+                    counts[name] = in_sqs.messages
         return counts
 
     dead = await visit.reading_survey(("dead", *names), count)
@@ -89,9 +93,10 @@ async def one_queue(visit: Visit) -> Response:
     name, error = visit.query["queue"], visit.query["error"]
     queue = await visit.admin.describe_queue(name)
     topic = queue.settings.get(DEAD_LETTER_TOPIC)
+    in_sqs = await sqs_dead_letter_queue(visit.admin, queue)
 
     async def find() -> tuple[list[DeadLetter], int]:
-        if not topic:
+        if in_sqs or not topic:
             return [], 0
         where = DeadLetterFilter(error=error)
         letters = await visit.admin.list_dead_letters(name, where=where, limit=PAGE_ROWS)
@@ -107,6 +112,7 @@ async def one_queue(visit: Visit) -> Response:
         queue=queue,
         dead=dead,
         dead_letter_topic=topic,
+        in_sqs=in_sqs,
         most=COUNTED_MAX,
         settings=_settings(queue.settings),
         history=history,
@@ -150,6 +156,8 @@ async def redrive(visit: Visit) -> Response:
     name, error, form = visit.query["queue"], visit.query["error"], visit.form
     where = DeadLetterFilter(ids=[form["id"]] if form["id"] else None, error=error)
     limit = form.number("count", 1, COUNTED_MAX) or 1
+    if in_sqs := await sqs_dead_letter_queue(visit.admin, name):
+        raise ValueError(in_sqs.redrive_warning)
     try:
         async with asyncio.timeout(REDRIVE_S):
             count = await visit.admin.redrive_dead_letters(name, where=where, limit=limit)

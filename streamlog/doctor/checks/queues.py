@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from streamlog.doctor.facts import DEAD_LETTERS_MAX, Facts
-from streamlog.doctor.finding import Symptom, command
+from streamlog.doctor.finding import Symptom, command, first_of
 from streamlog.model.access.entries import USER
 from streamlog.model.text import counted, duration_text
 
@@ -79,7 +79,7 @@ def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
 
 
 def dead_letters(facts: Facts) -> Iterator[Symptom]:
-    """Some were neither redriven nor purged."""
+    """Find dead letters that were neither redriven nor purged, or are in an SQS dead-letter queue."""
     for name, count in sorted(facts.dead_letters.items(), key=lambda each: -each[1]):
         if count:
             at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
@@ -88,4 +88,14 @@ def dead_letters(facts: Facts) -> Iterator[Symptom]:
                 f"See why they failed ({command('queue dlq list', name)}), fix that, and redrive"
                 " them; or give them up with streamlog queue dlq purge.",
                 command("queue dlq redrive", name),
+            )
+    for target in {each.name: each for each in facts.sqs_dead_letters.values()}.values():
+        if target.messages:
+            sources = (k for k, each in facts.sqs_dead_letters.items() if each.name == target.name)
+            yield Symptom(
+                f"queue {target.name}, the SQS dead-letter queue of {first_of(sources)}, holds"
+                f" {counted(target.messages, 'message')}",
+                f"Look at the messages and fix the cause of their failure. {target.advice}"
+                " To give them up, call PurgeQueue.",
+                command("queue receive", target.name, number=10),
             )

@@ -1,0 +1,71 @@
+"""Recognizes a queue whose dead letters are the messages of an SQS dead-letter queue.
+
+SQS clients delete and move those messages without telling the source queue. Its own record of redriven
+and purged dead letters is therefore out of date, and tools must report the dead-letter queue instead.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.client.errors import PermissionDenied, QueueUnknown
+from streamlog.client.queues.admin import DEAD_LETTER_TOPIC, QueueDescription, QueueOperations
+from streamlog.model.text import counted
+
+_SQS_QUEUE: Final = re.compile(r"sqs\.[A-Za-z0-9_-]+(\.fifo)?")
+_ARN: Final = "arn:aws:sqs:us-east-1:123456789012:"
+"""The gateway ignores the region and the account of an ARN."""
+
+
+@dataclass(frozen=True, slots=True)
+class SqsDeadLetterQueue:
+    """The queue that an SQS queue's RedrivePolicy names."""
+
+    name: str
+    """Its name in the cluster, such as "sqs.orders-dead"."""
+    messages: int | None
+    """How many messages it holds, from all its sources. None if the user may not describe it."""
+
+    @property
+    def summary(self) -> str:
+        """A sentence that says where the dead letters are."""
+        count = (
+            "" if self.messages is None else f", which holds {counted(self.messages, 'message')}"
+        )
+        return f"Dead letters go to the SQS dead-letter queue {self.name}{count}."
+
+    @property
+    def advice(self) -> str:
+        """A sentence that says how to deliver them again."""
+        arn = _ARN + self.name.removeprefix("sqs.")
+        return f"To move them back, call StartMessageMoveTask at the SQS gateway with the SourceArn {arn}."
+
+    @property
+    def redrive_warning(self) -> str:
+        """Why the source queue's dead letters should not be redriven, and what to do instead."""
+        return (
+            f"{self.summary} A redrive would leave them there and include those that SQS clients have"
+            f" already moved or deleted, so messages could be processed twice. {self.advice}"
+        )
+
+
+async def sqs_dead_letter_queue(
+    admin: QueueOperations, queue: str | QueueDescription
+) -> SqsDeadLetterQueue | None:
+    """Return the SQS dead-letter queue of a queue, or None if it has none. Raises ClientError.
+
+    Pass a name or the result of `describe_queue`. The results of `list_queues` lack the settings.
+    """
+    if not _SQS_QUEUE.fullmatch(queue if isinstance(queue, str) else queue.name):
+        return None
+    source = await admin.describe_queue(queue) if isinstance(queue, str) else queue
+    if not _SQS_QUEUE.fullmatch(name := source.settings.get(DEAD_LETTER_TOPIC, "")):
+        return None
+    try:
+        return SqsDeadLetterQueue(name, (await admin.describe_queue(name)).backlog)
+    except QueueUnknown:
+        return None
+    except PermissionDenied:
+        return SqsDeadLetterQueue(name, None)

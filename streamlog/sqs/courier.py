@@ -126,8 +126,7 @@ class Courier:
                 found = (Notification.from_record(topic, each) for each in records)
                 for step in in_steps([each for each in found if each.is_for(subscription)]):
                     if dropped := await deliver(store, subscription, step):
-                        why = f"{dropped} messages were too large, or their queue does not exist."
-                        self._warn("messages_dropped", why)
+                        self._warn("messages_dropped", dropped)
                     self._advance(step[-1].offset + 1)
                 self._advance(end_offset)
         except AuthenticationFailed:

@@ -21,6 +21,7 @@ from streamlog.client.tasks import Tasks
 from streamlog.sqs.courier import Courier, Held
 from streamlog.sqs.keys import Keys
 from streamlog.sqs.log import Log
+from streamlog.sqs.notifications import destination_problem
 from streamlog.sqs.resources import SNS, Resource, guards_subscriptions
 from streamlog.sqs.store import Store
 from streamlog.sqs.subscription_labels import Subscription, masked_endpoints, subscriptions_of
@@ -96,7 +97,7 @@ class FanOut:
         return bool(stores) and await stores[-1].may_send(subscription.destinations)
 
     async def problem_of(self, topic: Resource, subscription: Subscription) -> str:
-        """Return why a subscription's messages are held, or an empty text. Any gateway can tell."""
+        """Return why a subscription's messages are held or dropped, or an empty text."""
         if subscription.is_pending:
             return ""
         courier = self._courier(topic, subscription)
@@ -106,9 +107,10 @@ class FanOut:
             store = await courier.login()
             await store.check_read(topic)
             await store.check_send(subscription.destinations)
+            held = courier.denial or courier.problem
+            return held or await destination_problem(store, topic, subscription)
         except (Held, ClientError) as error:
             return str(error)
-        return courier.denial or courier.problem
 
     async def sweep_forever(self) -> None:
         """Sweep under each user's login, because the gateway has no login of its own."""

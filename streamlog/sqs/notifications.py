@@ -19,6 +19,7 @@ from typing import Final
 
 from streamlog.client import ClientError, ConsumerRecord, TopicUnknown
 from streamlog.model.errors import Reason
+from streamlog.model.text import counted
 from streamlog.sqs.messages import Message, derived_id, sequence_number, stored
 from streamlog.sqs.resources import SQS, Resource
 from streamlog.sqs.store import Store
@@ -98,17 +99,19 @@ def in_steps(notifications: Sequence[Notification]) -> Iterator[list[Notificatio
         yield step
 
 
-async def deliver(store: Store, subscription: Subscription, step: Sequence[Notification]) -> int:
+async def deliver(store: Store, subscription: Subscription, step: Sequence[Notification]) -> str:
     """Store the copies of one step with the permissions of `store`. Raises ClientError.
 
     A copy goes to the subscription's dead-letter queue if its queue does not exist or the copy is too
-    large. Returns the number of copies that neither queue could take, which are dropped, as at AWS.
+    large. Copies that neither queue can take are dropped, as at AWS. Returns a text that says how many
+    were dropped and why, which is empty if none were.
     """
     is_raw = subscription.fields.get("RawMessageDelivery") == "true"
-    left = list(step)
-    for name in subscription.destinations:
+    left, causes = list(step), list[str]()
+    for name, title in _titled(subscription):
         queue = await store.find(SQS, name, cached=True) if left else None
         if queue is None or (queue.is_fifo and not left[0].is_fifo):
+            causes.append(_unusable(title, queue))
             continue
         sends = (
             store.writer.send_copy(
@@ -122,7 +125,37 @@ async def deliver(store: Store, subscription: Subscription, step: Sequence[Notif
                 raise error
             if error:
                 left.append(each)
-    return len(left)
+                too_large = f"The copy is too large for the {title}."
+                causes.append(too_large if error.reason in _TOO_LARGE else _unusable(title, None))
+    dropped = f"Dropped {counted(len(left), 'message')}."
+    return " ".join((dropped, *dict.fromkeys(causes))) if left else ""
+
+
+async def destination_problem(store: Store, topic: Resource, subscription: Subscription) -> str:
+    """Return which of a subscription's queues cannot take copies, if any. Raises ClientError."""
+    causes, usable = list[str](), list[str]()
+    for name, title in _titled(subscription):
+        queue = await store.find(SQS, name)
+        if queue is None or (queue.is_fifo and not topic.is_fifo):
+            causes.append(_unusable(title, queue))
+        else:
+            usable.append(title)
+    if not causes:
+        return ""
+    effect = f"Messages go to the {usable[0]}." if usable else "Messages are dropped."
+    return " ".join((*causes, effect))
+
+
+def _titled(subscription: Subscription) -> list[tuple[str, str]]:
+    """Return the name of each destination, and what a message calls it."""
+    roles = zip(subscription.destinations, ("queue", "dead-letter queue"), strict=False)
+    return [(name, f"{role} {name}") for name, role in roles]
+
+
+def _unusable(title: str, queue: Resource | None) -> str:
+    if queue is None:
+        return f"The {title} does not exist."
+    return f"The {title} is a FIFO queue, which cannot take messages from a standard topic."
 
 
 def _is_undeliverable(error: ClientError) -> bool:

@@ -27,9 +27,13 @@ def aws_variables(url, key_id="dummy", secret="dummy"):
 
 
 class Gateway:
-    def __init__(self, process, url):
-        self.process, self.url = process, url
+    def __init__(self, process, url, log):
+        self.process, self.url, self._log = process, url, log
         self.address = "127.0.0.1", int(url.rpartition(":")[2])
+
+    def logged(self):
+        """Return what it has written to standard error so far."""
+        return os.pread(self._log.fileno(), 1 << 24, 0).decode()
 
     def client(self, service, key_id="dummy", secret="dummy", *, verify=None, **config):
         """It tries nothing twice."""
@@ -55,7 +59,7 @@ def gateway(bootstrap, *options, listen="127.0.0.1:0"):
                 assert process.stdout
                 url = re.search(r"https?://\S+", process.stdout.readline())
                 if url:
-                    yield Gateway(process, url[0])
+                    yield Gateway(process, url[0], log)
                 process.terminate()
                 process.wait(TIMEOUT_S)
             finally:

@@ -582,6 +582,39 @@ def test_a_subscription_of_an_earlier_release_works_and_a_broken_one_harms_nobod
     assert drained(unfit, 3) == [*"abc"]
 
 
+def test_a_subscription_names_its_missing_queue(make, sns, sqs, gateways):
+    topic = sns[0].create_topic(Name=uuid4().hex)["TopicArn"]
+    typo, dead = Queue(sqs, uuid4().hex), Queue(sqs, uuid4().hex)
+    arn = subscribe(sns[0], topic, typo)
+
+    def problem():
+        told = sns[1].get_subscription_attributes(SubscriptionArn=arn)["Attributes"]
+        return told.get("DeliveryProblem", "")
+
+    missing = f"The queue {typo.name} does not exist."
+    assert problem().startswith(f"{missing} Messages are dropped.")
+    sns[0].publish(TopicArn=topic, Message="lost")
+    until(lambda: f'"Dropped 1 message. {missing}"' in gateways[0].logged(), "the cause is logged")
+    policy = json.dumps({"deadLetterTargetArn": dead.arn})
+    sns[0].set_subscription_attributes(
+        SubscriptionArn=arn, AttributeName="RedrivePolicy", AttributeValue=policy
+    )
+    assert f"The dead-letter queue {dead.name} does not exist. Messages are dropped." in problem()
+    make(name=dead.name)
+    assert f"{missing} Messages go to the dead-letter queue {dead.name}." in problem()
+    make(name=typo.name)
+    assert problem() == ""
+
+
+def test_the_log_says_that_a_dropped_copy_was_too_large(make, sns, native, gateways):
+    topic, queue = sns[0].create_topic(Name=uuid4().hex)["TopicArn"], make()
+    native.admin().alter_topic(queue.stored, config={"max.batch.bytes": 4_096})
+    subscribe(sns[0], topic, queue)
+    sns[0].publish(TopicArn=topic, Message="".join(uuid4().hex for _ in range(1_000)))
+    reason = f'"Dropped 1 message. The copy is too large for the queue {queue.name}."'
+    until(lambda: reason in gateways[0].logged(), "the cause is logged")
+
+
 def test_a_repeated_publish_reaches_a_fifo_queue_once(make, sns):
     topic = fifo_topic(sns)
     subscribe(sns[0], topic, queue := make(fifo=True), RawMessageDelivery="true")

@@ -86,7 +86,8 @@ class Courier:
             if not owner:
                 raise Held(f"The subscription has no owner. {_ADOPT}")
             raise Held(
-                f"This gateway has no valid key of the owner, {owner}. Add one. Or: {_ADOPT}"
+                f"This gateway has no valid key of the owner, {owner}. If that user was deleted, call"
+                " Subscribe again as another user. Otherwise, add one of its keys to the keys file."
             )
         if owner and keys.are_checked and claim != self._proven_claim:
             proofs = {subscription.proof, *subscription.further_proofs}

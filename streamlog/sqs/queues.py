@@ -93,6 +93,12 @@ async def _given(call: Call, name: str) -> dict[str, str]:
     given = attributes.checked(rules, call.parameters.text_map("Attributes"), SQS)
     usual = "false" if call.action == "CreateQueue" else str(is_fifo).lower()
     if (given.pop("FifoQueue", usual) == "true") != is_fifo:
+        if call.action != "CreateQueue":
+            raise AwsError(
+                "InvalidAttributeValue",
+                f"Invalid value for the parameter FifoQueue. {name} is a"
+                f" {'FIFO' if is_fifo else 'standard'} queue, and a queue's type cannot be changed.",
+            )
         raise invalid("QueueName", name, "It must end in .fifo if, and only if, FifoQueue is true")
     if policy := parse_json(given.get("RedrivePolicy", "")):
         target = await call.store.find(SQS, name_in_arn(SQS, policy["deadLetterTargetArn"]))

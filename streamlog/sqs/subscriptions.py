@@ -68,6 +68,7 @@ def _check_endpoint(topic: Resource, protocol: str, endpoint: str) -> None:
     if not (name := name_in_arn(SQS, endpoint)):
         raise AwsError("InvalidParameter", "Invalid parameter: SQS endpoint ARN")
     if name.endswith(".fifo") and not topic.is_fifo:
+        # The prefix is doubled on purpose. Other implementations of SNS return the same text.
         raise AwsError(
             "InvalidParameter",
             "Invalid parameter: Invalid parameter: Endpoint Reason: FIFO SQS Queues can not be"

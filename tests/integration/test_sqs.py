@@ -305,6 +305,14 @@ def test_a_queue_that_is_made_anew_is_empty_and_takes_messages(make):
     assert (queue.counts(), bodies(queue.now())) == ([1, 0, 0], ["new"])
 
 
+@pytest.mark.parametrize("fifo", [False, True])
+def test_a_queue_keeps_its_type(make, fifo):
+    queue = make(fifo=fifo)
+    with pytest.raises(ClientError, match=r"InvalidAttributeValue.*parameter FifoQueue.*cannot"):
+        queue.set_queue_attributes(Attributes={"FifoQueue": str(not fifo)})
+    queue.set_queue_attributes(Attributes={"FifoQueue": str(fifo)})
+
+
 def test_concurrent_creations_agree(sqs):
     def create(number):
         try:

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from streamlog.client import Acl, Binding, HeaderCondition, Operation, Security
+from streamlog.client import Acl, Binding, HeaderCondition, Operation, Security, User
 from streamlog.client.sync import Admin
 from tests.fakes.node_processes import until
 from tests.integration import test_sqs_keys
@@ -150,6 +150,18 @@ def test_a_subscription_outlives_the_key_that_made_it_but_not_the_last_key(scene
     until(lambda: "no valid key" in str(scene.attributes(arn)), "the file is read")
     site.sns.publish(TopicArn=scene.topic, Message="held")
     assert scene.received() == []
+    scene.subscribe(site.sns)
+    assert scene.received(1) == ["held"]
+
+
+def test_the_subscription_of_a_deleted_user_says_how_to_take_it_over(scene, site):
+    topic, queue = scene.stored["topic"], scene.stored["queue"]
+    rights = (DELETE, GROUP, topic), (READ, TOPIC, topic), *sender(queue)
+    arn = scene.subscribe(site.user("leaving", *rights, service="sns")[0])
+    site.admin.alter_access(remove=[User("leaving")])
+    site.sns.publish(TopicArn=scene.topic, Message="held")
+    until(lambda: "no valid key" in str(scene.attributes(arn)), "the key is refused")
+    assert "If that user was deleted, call Subscribe" in scene.attributes(arn)["DeliveryProblem"]
     scene.subscribe(site.sns)
     assert scene.received(1) == ["held"]
 

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
         TopicListing,
     )
     from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
+    from streamlog.doctor.subscriptions import HeldSubscription
 
 CLUSTER: Final = "the cluster"
 TOPICS: Final = "topics"
@@ -72,6 +73,8 @@ class Facts:
     gaps: Sequence[Gap] = ()
     sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
+    held_subscriptions: Mapping[str, Sequence[HeldSubscription]] = field(default_factory=dict)
+    """By the name of their SNS topic in the cluster."""
 
     @property
     def nodes(self) -> Sequence[NodeDescription]:

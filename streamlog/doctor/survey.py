@@ -36,6 +36,7 @@ from streamlog.doctor.facts import (
     Facts,
     Gap,
 )
+from streamlog.doctor.subscriptions import SNS_PREFIX, held_subscriptions
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
 
 QUESTION_TIMEOUT_MS: Final = 5_000
@@ -127,6 +128,11 @@ class Survey:
         groups, (queues, dead) = await asyncio.gather(self._groups(), self._queues())
         behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
         described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
+        held = await self.ask_each(
+            "the subscriptions of",
+            [each.name for each in queues if each.name.startswith(SNS_PREFIX)],
+            partial(held_subscriptions, self.admin, self._now_ms),
+        )
         return replace(
             facts,
             described=described,
@@ -134,6 +140,7 @@ class Survey:
             queues=queues,
             dead_letters={k: each for k, each in dead.items() if isinstance(each, int)},
             sqs_dead_letters={k: each for k, each in dead.items() if not isinstance(each, int)},
+            held_subscriptions=held,
             principal=principal,
             gaps=tuple(self.gaps),
         )

@@ -81,6 +81,8 @@ CHECKS: Final = (
           "Workers get nothing, and retention may delete messages that wait."),
     Check(_WARNING, queues.queue_without_workers,
           "Nobody handles its messages, and retention will delete them."),
+    Check(_WARNING, queues.subscription_held,
+          "Its queue does not get the topic's messages, and the topic keeps them for only a day."),
     Check(_WARNING, queues.dead_letters,
           "Their work was not done, and is not tried again by itself."),
     Check(_WARNING, gaps.not_permitted,

@@ -7,6 +7,7 @@ from typing import Final
 
 from streamlog.doctor.facts import DEAD_LETTERS_MAX, Facts
 from streamlog.doctor.finding import Symptom, command, first_of
+from streamlog.doctor.subscriptions import HELD_MS
 from streamlog.model.access.entries import USER
 from streamlog.model.text import counted, duration_text
 
@@ -75,6 +76,18 @@ def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
                 f" the oldest from {duration_text(queue.oldest_age_ms)} ago",
                 "Start its workers. If nobody needs the queue any more, delete it.",
                 command("queue delete", queue.name),
+            )
+
+
+def subscription_held(facts: Facts) -> Iterator[Symptom]:
+    """Find the SNS subscriptions that have not delivered a message for several minutes."""
+    for topic, held in facts.held_subscriptions.items():
+        for each in held:
+            yield Symptom(
+                f"the subscription of the SQS queue {each.queue} to {topic} is more than"
+                f" {duration_text(HELD_MS)} behind",
+                "Check that an SQS gateway is running. Then call GetSubscriptionAttributes with the"
+                f" SubscriptionArn {each.arn}. Its attribute DeliveryProblem says what to fix.",
             )
 
 

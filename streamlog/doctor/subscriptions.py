@@ -1,0 +1,54 @@
+"""Finds the SNS subscriptions that have stopped delivering.
+
+The SQS gateway stores subscriptions in labels, as `streamlog.sqs.subscription_labels` describes. The
+doctor may not import the gateway, so it reads the few labels that it needs by itself.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+SNS_PREFIX: Final = "sns."
+HELD_MS: Final = 300_000
+"""A subscription is held if a message of this age has not been delivered."""
+_PROTOCOL: Final = re.compile(r"subscription\.(([^.]{13})[^.]*)\.Protocol")
+_OFFSET: Final = re.compile(r"[0-9]{1,18}")
+
+
+class HeldSubscription(NamedTuple):
+    """A subscription that is behind its topic."""
+
+    arn: str
+    queue: str
+    """The SQS name of the queue that it delivers to."""
+
+
+async def held_subscriptions(admin: Admin, now_ms: int, topic: str) -> list[HeldSubscription]:
+    """Return the held subscriptions of an SNS topic, given its name in the cluster."""
+    labels = (await admin.describe_queue(topic)).labels
+    if not (positions := dict(_positions(labels))):
+        return []
+    (recent,) = (await admin.list_offsets([(topic, 0)], now_ms - HELD_MS)).values()
+    name = labels.get("name") or topic.removeprefix(SNS_PREFIX)
+    return [
+        HeldSubscription(
+            f"arn:aws:sns:us-east-1:123456789012:{name}:{id_}",
+            labels.get(f"subscription.{id_}.Endpoint", "").rpartition(":")[2],
+        )
+        for id_, position in positions.items()
+        if position < recent.offset
+    ]
+
+
+def _positions(labels: Mapping[str, str]) -> Iterator[tuple[str, int]]:
+    """Yield the id and position of each subscription of a queue, if a gateway has stored one."""
+    for key, protocol in labels.items():
+        if protocol == "sqs" and (found := _PROTOCOL.fullmatch(key)):
+            texts = (labels.get(f"{kind}.{found[2]}", "") for kind in ("owner", "delivered"))
+            if offsets := [int(each[0]) for each in map(_OFFSET.match, texts) if each]:
+                yield found[1], max(offsets)

@@ -4,7 +4,9 @@ Each case denies one permission, on a real secured node.
 """
 
 import json
+import re
 from contextlib import contextmanager
+from pathlib import Path
 from uuid import uuid4
 
 import pytest
@@ -13,6 +15,7 @@ from streamlog.client import Acl, Binding, HeaderCondition, Operation, Security,
 from streamlog.client.sync import Admin
 from tests.fakes.node_processes import until
 from tests.integration import test_sqs_keys
+from tests.integration.test_doctor import typed
 from tests.integration.test_sqs_keys import GROUP, TOPIC, code, sender
 
 site = test_sqs_keys.site
@@ -225,3 +228,17 @@ def test_a_move_task_needs_its_permissions_at_the_start_and_while_it_runs(scene,
     assert f"User:mover may not {right[0].name}" in newest()["FailureReason"]
     assert scene.received() == []
     assert sqs.receive_message(QueueUrl=dead)["Messages"]
+
+
+def test_the_documented_acls_let_users_send_and_receive(site, tmp_path):
+    site.sqs.create_queue(QueueName="orders")
+    names = {"shop": "documented-shop", "worker": "documented-worker"}
+    shop, worker = (site.user(each, *sender("sqs.other"))[0] for each in names.values())
+    there = {"STREAMLOG_BOOTSTRAP": site.node.bootstrap, "XDG_CONFIG_HOME": str(tmp_path)}
+    page = (Path(__file__).parents[2] / "docs/sqs.md").read_text()
+    for user, options in re.findall(r"(?m)^streamlog acl allow (\w+) (.*)", page):
+        line = f"streamlog acl allow {names[user]} {options}"
+        assert typed(line, **there, **site.node.client_environment).exit_code == 0
+    shop.send_message(QueueUrl="orders", MessageBody="x")
+    (message,) = worker.receive_message(QueueUrl="orders", WaitTimeSeconds=20)["Messages"]
+    worker.delete_message(QueueUrl="orders", ReceiptHandle=message["ReceiptHandle"])

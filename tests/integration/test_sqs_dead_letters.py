@@ -1,10 +1,9 @@
-"""The native tools report what an SQS dead-letter queue holds, and do not duplicate its messages."""
+"""The native tools report what an SQS dead-letter queue holds, and warn of duplicates."""
 
 import json
 
 import pytest
 
-from streamlog.cli.failure import CommandFailed
 from tests.fakes.doctor_commands import proves
 from tests.fakes.node_processes import until
 from tests.integration import test_sqs
@@ -57,12 +56,11 @@ def test_the_doctor_and_describe_follow_a_move_task(queues, sqs, run):
     assert (findings(), waiting()) == ([], 0)
 
 
-def test_the_command_line_redrives_only_when_duplicates_are_allowed(queues, run, native):
+def test_the_command_line_warns_that_a_redrive_makes_duplicates(queues, run, native):
     dead, one, two = queues
-    with pytest.raises(CommandFailed, match=r"twice.*StartMessageMoveTask.*--allow-duplicates"):
-        run(f"streamlog queue dlq redrive {one.stored} --yes")
-    assert one.now() == []
-    run(f"streamlog queue dlq redrive {one.stored} --yes --allow-duplicates")
+    warning = run(f"streamlog queue dlq redrive {one.stored} --yes").stderr
+    assert "twice" in warning
+    assert "StartMessageMoveTask" in warning
     assert native.admin().redrive_dead_letters(two.stored) == 1
     assert (len(one.take()), len(two.take()), dead.counts()[0]) == (1, 1, 2)
 

@@ -146,12 +146,6 @@ async def redrive(
     rate: Annotated[
         int | None, number_option("--rate", high=RATE_MAX, meaning="At most so many a second.")
     ] = None,
-    allow_duplicates: Annotated[
-        bool,
-        typer.Option(
-            "--allow-duplicates", help="Redrive although the queue has an SQS dead-letter queue."
-        ),
-    ] = False,
     yes: Yes = False,
     dry_run: Preview = False,
     output: OutputOption = Output.TABLE,
@@ -163,8 +157,8 @@ async def redrive(
 
     For a queue with an SQS dead-letter queue, use a message move task instead.
     """
-    if not allow_duplicates and (in_sqs := await _in_sqs(admin, queue)):
-        raise CommandFailed(f"{in_sqs.redrive_warning} To redrive anyway, add --allow-duplicates.")
+    if in_sqs := await _in_sqs(admin, queue):
+        typer.echo(f"warning: {in_sqs.redrive_warning}", err=True)
     act = partial(admin.redrive_dead_letters, queue, where=where, per_second=rate)
     first = partial(admin.list_dead_letters, queue, where=where)
     await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)

@@ -347,7 +347,7 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("partition move number/0:1,2", 1, "did you mean 'numbers'?"),
         ("partition move numbers/0:1,1", 1, "1 to 7 different ones are needed"),
         ("partition move numbers/0:1,9", 1, "there is no node 9"),
-        ("partition move --file /nowhere", 2, "/nowhere: No such file or directory"),
+        ("partition move --file /nowhere", 2, "/nowhere can not be read: No such file"),
         ("partition move --file -", 2, "- is not JSON"),
         ("topic alter numbers -r 4", 1, "replication factor 4 is out of range: 1 to 3"),
         ("topic alter numbers", 2, "give --set KEY=VALUE, --unset KEY or --replication-factor N"),

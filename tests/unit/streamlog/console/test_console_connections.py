@@ -30,4 +30,5 @@ async def test_another_address_is_served_while_one_holds_every_connection():
             served.append(await is_served("127.0.0.2"))
             for writer in writers:
                 writer.close()
-    assert served == [True] * 8 + [False, True]
+    # The ninth connection takes the place of the one of its address that was idle for longest.
+    assert served == [True] * 10

@@ -72,6 +72,8 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
         for verb in ("create", "alter", "delete", "purge", "describe")
     },
     "list_dead_letters": ("DescribeQueue Fetch", "g"),
+    "peek_queue": ("Peek", "g"),
+    "queue_history": ("GetMetricHistory", "g"),
     "purge_dead_letters": ("ResolveDeadLetters", "g"),
     "redrive_dead_letters": ("ResolveDeadLetters", "g"),
     "list_queues": ("ListQueues",),

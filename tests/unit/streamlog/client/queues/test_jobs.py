@@ -31,6 +31,8 @@ async def test_messages_come_by_priority_and_delay_with_the_id_that_send_returne
     assert await world.admin.create_queue("q", settings=settings, partitions=2)
     assert not await world.admin.create_queue("q", settings=settings, partitions=2)
     assert len((await world.admin.describe_topic("q")).partitions) == 2
+    # The test client's clock is years behind the node's, so retention would delete its records.
+    await world.admin.alter_topic("q", config={"retention.ms": -1})
     queue = world.root.queue("q")
     later = await queue.send(b"later", delay=timedelta(seconds=9), priority=1, headers={"a": b"b"})
     low, high = await queue.send(b"low"), await queue.send(b"high", priority=2, key=b"k")

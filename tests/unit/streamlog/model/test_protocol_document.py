@@ -68,6 +68,10 @@ OTHER_NAMES = {
     "proto/streamlog/cluster",
     "proto/streamlog/v1",
     "streamlog.v1",
+    # These are in queue_service.proto, which docs/queues.md describes.
+    "Receive",
+    "Settle",
+    "wait_ms",
     # What others call by these names.
     "--go-grpc_opt",
     "--go_opt=M",

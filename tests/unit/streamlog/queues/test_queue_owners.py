@@ -212,7 +212,7 @@ def test_one_user_cannot_take_all_memory_for_open_messages(make_world, monkeypat
         create(world, bob if name == "b" else alice, name)
         world.run(1)
     ready = [world.ask("DescribeQueue", name).queue.status.ready for name in names]
-    assert ready == [900, 900, 200, 100, 200]
+    assert ready == [900, 900, 200, 100, 250]  # Bob gets half of the reserve of 500.
     world.receive(queue="a4")
     assert "share of the node's memory" in world.ask("DescribeQueue", "a4").queue.status.problems[0]
     world.ask("DeleteQueue", "a1")

@@ -123,7 +123,8 @@ def test_expired_messages_are_not_delivered(world, kept):
     for s in (0, 2, 9):
         record = {"value": b"%d" % s, "expires_at_ms": now_ms + 1_000 * s}
         payload = RecordSet(records=[record]).SerializeToString()
-        batch = good_batch(payload=payload, uncompressed_bytes=len(payload))
+        times = {"first_timestamp_ms": now_ms, "max_timestamp_ms": now_ms}
+        batch = good_batch(payload=payload, uncompressed_bytes=len(payload), **times)
         world.open("Produce", world.admin).ask(entries=[{"topic_id": 1, "batch": batch}])
     world.run(3)
     assert values(world.receive()) == [b"9"]

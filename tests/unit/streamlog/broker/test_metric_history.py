@@ -74,7 +74,7 @@ async def test_the_lag_of_a_group_comes_from_its_coordinator(world):
 @pytest.mark.parametrize("world", [1], indirect=True)
 @simulated
 async def test_the_depth_and_the_rates_of_a_queue_come_from_its_coordinator(world):
-    await world.admin.create_topic("jobs", partitions=1)
+    await world.admin.create_topic("jobs", partitions=1, config={"retention.ms": -1})
     await world.admin.create_queue("work", topic="jobs")
     await world.root.producer().append_batch("jobs", 0, [b"v"] * 100)
     await asyncio.sleep(25)

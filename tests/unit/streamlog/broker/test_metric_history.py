@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from consumer_groups.types import GroupName
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog.broker import metric_history, queue_samples
 from streamlog.broker.groups.group_watch import GroupTotals
 from streamlog.broker.metric_history import STEP_MS, STEPS_MAX, TRAFFIC, MetricHistory
@@ -18,9 +19,10 @@ from tests.fakes.client_world import ClientWorld, simulated
 
 @pytest.fixture
 def world(request):
-    made = ClientWorld(nodes=getattr(request, "param", 3))
-    yield made
-    made.dispose()
+    with silence():
+        made = ClientWorld(nodes=getattr(request, "param", 3))
+        yield made
+        made.dispose()
 
 
 def amount(history, name):

@@ -101,7 +101,9 @@ class Operator:
             done = self.shell.run("cluster", "status")
             if done.returncode == 0:
                 assert ("the cluster is open" in done.stderr) == is_open
-            return done.returncode == 0 and (step in done.stderr if step else not done.stderr)
+            # This shell has an empty STREAMLOG_BOOTSTRAP, which every command points out.
+            advice = re.sub(r"note: STREAMLOG_BOOTSTRAP is set but empty.*\n", "", done.stderr)
+            return done.returncode == 0 and (step in advice if step else not advice)
 
         until(told, f"the next step has {step!r}")
 

@@ -50,13 +50,12 @@ class Access:
         config, view = settings.now, cluster.view
         self._cluster, self._ports, self._on_failure = cluster, ports, on_failure
         self._is_on = config.authentication != "off"
-        self._audit = Audit(config.node_id, clock, ports.audit)
-        self._authenticator = Authenticator(view, clock, random, ports, self._audit)
+        self.audit = Audit(config.node_id, clock, ports.audit)
+        self._authenticator = Authenticator(view, clock, random, ports, self.audit)
         self._tasks = TaskOwner(self._task_failed)
-        self.audit = self._audit
         self.quotas = Quotas(view, clock)
-        self.logins = Logins(settings, view, random, worker, self._authenticator, self._audit)
-        parts = (config.authentication, view, self._authenticator, self.quotas, self._audit)
+        self.logins = Logins(settings, view, random, worker, self._authenticator, self.audit)
+        parts = (config.authentication, view, self._authenticator, self.quotas, self.audit)
         self.control = AccessControl(*parts)
         self.session = partial(Session, *parts)
 
@@ -77,7 +76,7 @@ class Access:
         """Nobody logs in any more."""
         self._authenticator.ready = False
         await self._tasks.stop()
-        self._audit.flush()
+        self.audit.flush()
 
     async def _create_admin(self) -> None:
         """Only in a cluster that never had users: a restart must not bring back what was revoked."""
@@ -100,7 +99,7 @@ class Access:
         self.control.check_streams()
 
     async def _tidy(self) -> None:
-        self._audit.flush()
+        self.audit.flush()
         self.quotas.forget_idle()
 
     def _task_failed(self, error: BaseException) -> None:

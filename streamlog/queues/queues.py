@@ -32,24 +32,21 @@ class Queues:
         broker: Broker,
     ) -> None:
         node_id, view = settings.now.node_id, cluster.view
-        self._calls = LeaderCalls(
-            node_id, view, host, broker.partitions, ports.network, log_failure
-        )
-        self.calls = self._calls
+        self.calls = LeaderCalls(node_id, view, host, broker.partitions, ports.network, log_failure)
         """Kafka's listener also calls the leaders of partitions through it."""
-        logs = Logs(self._calls, cluster, broker, clock, ports.worker)
+        logs = Logs(self.calls, cluster, broker, clock, ports.worker)
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, logs, ports.random
         )
         broker.queue_sampler.running = self.coordinators.running
-        self.service = QueueService(node_id, view, self._calls, self.coordinators)
-        broker.retention.gather_holds = Holds(view, self._calls).gather
+        self.service = QueueService(node_id, view, self.calls, self.coordinators)
+        broker.retention.gather_holds = Holds(view, self.calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)
-        self._schedule_service = ScheduleService(view, self._calls, self.schedules)
+        self._schedule_service = ScheduleService(view, self.calls, self.schedules)
 
     def services(self) -> list[Service]:
         """For the listeners."""
-        return [self.service.service(), self._schedule_service.service(), self._calls.service()]
+        return [self.service.service(), self._schedule_service.service(), self.calls.service()]
 
     async def start(self) -> None:
         """The node knows its metadata already."""
@@ -60,4 +57,4 @@ class Queues:
         """Calls that wait fail, and are repeated at other nodes."""
         await self.coordinators.stop()
         await self.schedules.stop()
-        await self._calls.stop()
+        await self.calls.stop()

@@ -67,14 +67,12 @@ class MembershipService:
                     retry_after_ms=1_000,
                 )
             )
-        streams.take(user)
         try:
-            await self._serve(stream)
+            with streams.holding(user):
+                await self._serve(stream)
         except StreamlogError as error:
             self._counters.refuse(CALL, error.reason.name)
             raise to_call_failed(error) from error
-        finally:
-            streams.give(user)
 
     async def _serve(self, stream: ServerStream) -> None:
         join = await _first_join(stream)

@@ -59,7 +59,7 @@ class GroupCreated:
     younger_from: PartitionSerial = NO_SERIAL
     """See Group. Of a group that is there, and does not know it, the record says only this."""
     creator: str = ""
-    """See Group."""
+    """This is the user who created the group; see `Group.creator`."""
 
 
 @dataclass(frozen=True, slots=True)

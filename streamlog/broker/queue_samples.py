@@ -19,7 +19,7 @@ QUEUES_AT_ONCE: Final = 100
 
 
 class RunningQueue(Protocol):
-    """What is needed of a queue. Queues are a layer above the broker."""
+    """The broker sees a queue through this protocol, because it may not import the queues."""
 
     def description(self) -> QueueDescription:
         """Return the queue's present state."""

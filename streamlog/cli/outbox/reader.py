@@ -51,12 +51,12 @@ class _Move:
     rows: list[Row]
     """All rows that have its mark, or are to get it."""
     to_send: list[Row]
-    """Those of them that still fit the batch. An update may have changed a key or a size."""
+    """These rows still fit the batch. An update may have changed the key or size of others."""
     is_new: bool
     end: int = 0
     """The end of the partition before this round looked for the batch."""
     stored: Counter[Content] = field(default_factory=Counter)
-    """What the log has of the batch."""
+    """This counts the records of the batch that the log already has."""
 
 
 class Reader:

@@ -104,7 +104,7 @@ class Row(NamedTuple):
 
 
 class Locked(NamedTuple):
-    """What `Table.lock` found. A row that was updated or deleted is in neither set."""
+    """`Table.lock` returns this. A row that was updated or deleted is in neither set."""
 
     ours: set[RowId]
     busy: set[RowId]

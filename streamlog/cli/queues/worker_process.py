@@ -34,7 +34,7 @@ LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries"
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """What each process is to do."""
+    """An assignment tells each process which handler to run on which queue, and how."""
 
     target: Target
     queue: str

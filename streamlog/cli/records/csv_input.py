@@ -49,7 +49,7 @@ _FORCED_TEXT: Final = re.compile(r'="([^"]*)"')
 
 @dataclass(frozen=True, slots=True)
 class CsvOptions:
-    """What the user said about the file. The reader detects whatever is None."""
+    """These options describe the file. The reader detects those that are None."""
 
     delimiter: str | None = None
     columns: Sequence[str] | None = None

@@ -48,7 +48,7 @@ class Input(ABC):
     """Cuts the blocks of an input into items, which are numbered from 1. An item is one record at most."""
 
     unit = "line"
-    """What the items are called. The option `--from-UNIT` resumes at one of them."""
+    """Messages call an item by this word. The option `--from-UNIT` resumes at one of them."""
     error = ""
     """Why there is no item after the last one."""
 

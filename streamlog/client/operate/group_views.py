@@ -132,7 +132,7 @@ class GroupMember:
     session_timeout_ms: int
     rebalance_timeout_ms: int
     held: tuple[HeldRecords, ...] = ()
-    """What its last heartbeat reported. Kafka's clients and older clients report nothing."""
+    """Its last heartbeat reported these records. Kafka's and older clients report none."""
 
 
 @dataclass(frozen=True, slots=True)

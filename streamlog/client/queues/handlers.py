@@ -84,7 +84,7 @@ class RunOptions:
         final: object,
         run_alone: RunAlone | None = None,
     ) -> RunOptions:
-        """Raises TypeError, ValueError."""
+        """Check the arguments, and return them as options. Raises TypeError, ValueError."""
         check_functions(run_alone=run_alone)
         concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
         extend_ms = as_ms(extend_ms)

@@ -42,12 +42,12 @@ proto: install  ## Generate Python, the API reference and test vectors from prot
 	$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --pyi_out=. \
 	  $$(cd proto && find . -name '*.proto' | sed 's,^\./,,' | sort)
 	$(BIN)/python -m contract.mapping
-	$(BIN)/python -m contract.reference > docs/api.md.new && mv docs/api.md.new docs/api.md
+	$(BIN)/python -m contract.reference > docs/reference/grpc-api.md.new && mv docs/reference/grpc-api.md.new docs/reference/grpc-api.md
 	$(BIN)/python -m contract.vectors
 
 kafka-protocol: install  ## Generate streamlog/kafka/messages from Kafka's schemas; needs Maven.
 	$(BIN)/python -m contract.kafka
-	$(BIN)/python -m streamlog.kafka.documentation > docs/kafka-apis.md
+	$(BIN)/python -m streamlog.kafka.documentation > docs/reference/kafka-apis.md
 
 BUF := $(CURDIR)/var/buf/node_modules/.bin/buf
 BUF_VERSION := 1.75.0

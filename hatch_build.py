@@ -1,6 +1,6 @@
 """What a build does besides packing files. Whoever installs from source comes through here.
 
-It compiles the client's record codec where it can (docs/compiled-codec.md): into the wheel, or
+It compiles the client's record codec where it can (docs/reference/compiled-codec.md): into the wheel, or
 beside its source for an editable installation.
 
 It puts all that the wheel installs into one package: `replication` and `consumer_groups`, which are

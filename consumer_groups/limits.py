@@ -55,7 +55,7 @@ def room(limit: int, used: int, held: int) -> int:
     """Return how much more of a coordinator's limit a user may take, who holds `held` of `used`.
 
     Users who hold little may use a reserve above the limit. This is the rule of the node's other
-    shared limits (docs/sharing.md). It is repeated here because this package imports no other.
+    shared limits (docs/explanation/sharing.md). It is repeated here because this package imports no other.
     """
     return max(0, limit - used, (limit + limit // 4 - used - held) // 2)
 

@@ -1,9 +1,9 @@
-"""Renders `docs/api.md` from the comments in `proto/streamlog/v1`.
+"""Renders `docs/reference/grpc-api.md` from the comments in `proto/streamlog/v1`.
 
 The compiler gives the descriptors with their comments; here they become tables. A comment of the
 files is what users read, so there is no second text to keep true.
 
-python -m contract.reference > docs/api.md
+python -m contract.reference > docs/reference/grpc-api.md
 """
 
 from __future__ import annotations

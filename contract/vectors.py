@@ -1,7 +1,7 @@
 """Makes `proto/testdata`: test vectors for clients in other languages, from the product's code.
 
 Each file is one JSON object with a list `vectors`; bytes are hexadecimal, numbers below 2^53, null
-means absent. `docs/protocol.md` says how to read them. A zstd frame is not a function of its
+means absent. `docs/reference/protocol.md` says how to read them. A zstd frame is not a function of its
 content alone (compressors differ from version to version): one that is there already, and holds
 the right content, is kept, so that the files change only when the format does.
 
@@ -211,7 +211,7 @@ def packed(batch: RecordBatch) -> bytes:
 
 
 def two_records() -> list[Record]:
-    """Those of the example in docs/protocol.md."""
+    """Those of the example in docs/reference/protocol.md."""
     return [
         Record(key=b"k", value=b"hello"),
         Record(

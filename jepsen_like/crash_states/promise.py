@@ -19,7 +19,7 @@ from replication.types import GroupCreation, GroupId, HardState, LogPosition, Me
 from streamlog.model.batch import BatchHeader, read_header
 
 PRODUCER_BATCHES_MAX: Final = 5
-"""As docs/formats.md has it; on purpose not the store's own constant."""
+"""As docs/internals/formats.md has it; on purpose not the store's own constant."""
 
 Snapshot = tuple[LogPosition, bytes] | None
 

@@ -1,1 +1,1 @@
-"""Who calls a node, and whether it may: logins, ACLs, quotas and the audit log (docs/security.md)."""
+"""Who calls a node, and whether it may: logins, ACLs, quotas and the audit log (docs/explanation/security-model.md)."""

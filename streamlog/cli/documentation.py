@@ -1,9 +1,9 @@
-"""Renders `docs/cli.md` from the commands themselves.
+"""Renders `docs/reference/commands.md` from the commands themselves.
 
-python -m streamlog.cli.documentation > docs/cli.md
+python -m streamlog.cli.documentation > docs/reference/commands.md
 
-What the commands have in common is told by hand in `docs/command-line.md`. The options that are
-settings of a node are not repeated here: `docs/configuration.md` has them.
+What the commands have in common is told by hand in `docs/developers/command-line.md`. The options that are
+settings of a node are not repeated here: `docs/reference/configuration.md` has them.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from streamlog.model.settings.node import NODE_SETTINGS
 _HEAD: Final = """# Commands
 
 Generated from `streamlog/cli`; a test fails when it is stale. What all commands have in common (which
-cluster, TLS and login, exit codes, places in a log, templates, JSON) is in [command-line.md](command-line.md).
-`[CONNECTION]` stands for `--bootstrap`, `--profile` and the [options for TLS and login](command-line.md#tls-and-login).
+cluster, TLS and login, exit codes, places in a log, templates, JSON) is in [command-line.md](../developers/command-line.md).
+`[CONNECTION]` stands for `--bootstrap`, `--profile` and the [options for TLS and login](../developers/command-line.md#tls-and-login).
 """
 _SETTINGS: Final = """Besides, each setting of [configuration.md](configuration.md) is an option, its name with `-` for
 `.`: `retention.check.ms` is `--retention-check-ms`.

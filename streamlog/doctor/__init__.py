@@ -1,4 +1,4 @@
-"""What is wrong with a cluster, why it matters, and what mends it (docs/doctor.md).
+"""What is wrong with a cluster, why it matters, and what mends it (docs/operators/doctor.md).
 
 `survey` asks the cluster and returns `Facts`; `checks` judges them, without I/O. `streamlog doctor`,
 `streamlog cluster status` and the console all show these findings. Importing the package does not

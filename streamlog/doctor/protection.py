@@ -1,4 +1,4 @@
-"""How far a cluster is with TLS and logins, by the steps of docs/securing-a-cluster.md."""
+"""How far a cluster is with TLS and logins, by the steps of docs/operators/securing-a-cluster.md."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@
 |---|---|---|
 | `bind` | clients | every service that is not for nodes only; `PeerEndpoint`: where the other port is |
 | `listeners` | clients | the same without `PeerEndpoint`; or Kafka's protocol |
-| `peer.port` | nodes | every service, by the protocol of docs/peer-streams.md |
+| `peer.port` | nodes | every service, by the protocol of docs/internals/peer-streams.md |
 
 Bytes go in and come out, no serializer and no copy of a payload in between.
 `docs/adr/0010-direct-streams-between-nodes.md` has the measurements that made the second protocol

@@ -1,6 +1,6 @@
 """Bytes of a connection between two nodes: one connection carries one call.
 
-The whole protocol, bounds and ends included, is in docs/peer-streams.md.
+The whole protocol, bounds and ends included, is in docs/internals/peer-streams.md.
 
 Integers are little-endian. Each side begins with a preface, then come frames.
 

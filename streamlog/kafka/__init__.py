@@ -1,1 +1,1 @@
-"""Kafka's protocol, served by the same parts as the native one (docs/kafka.md)."""
+"""Kafka's protocol, served by the same parts as the native one (docs/developers/kafka.md)."""

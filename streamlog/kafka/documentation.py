@@ -1,6 +1,6 @@
-"""Renders `docs/kafka-apis.md` from the generated messages.
+"""Renders `docs/reference/kafka-apis.md` from the generated messages.
 
-python -m streamlog.kafka.documentation > docs/kafka-apis.md
+python -m streamlog.kafka.documentation > docs/reference/kafka-apis.md
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from streamlog.kafka.codec import Message
 _HEAD = """# Kafka's APIs and versions
 
 What a Kafka listener serves; generated, and compared with a node's answer by a test. Any other request
-closes its connection. [access-rules.md](access-rules.md#kafka) has the rights that each needs.
+closes its connection. [permissions.md](permissions.md#kafka) has the rights that each needs.
 
 Each API is served in every version that Kafka 3.9 or Kafka 4.1 serves, except for the preview of share
 groups in 3.9. Clients that infer a Kafka release from ApiVersions, or use fixed versions, therefore work.

@@ -2,7 +2,7 @@
 
 A record that could not be handled goes to another topic as it was, with its key, value, headers and
 timestamp, and these headers behind its own. Their values are text in UTF-8, numbers in decimals, so
-that any client can read them. `docs/formats.md` is their document.
+that any client can read them. `docs/internals/formats.md` is their document.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Renders `docs/errors.md` from the table of reasons.
+"""Renders `docs/reference/errors.md` from the table of reasons.
 
-python -m streamlog.model.error_documentation > docs/errors.md
+python -m streamlog.model.error_documentation > docs/reference/errors.md
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A reason is a stable name; its status code, whether a retry can help, and whether the operation
 may have taken effect all the same ("indefinite") are properties of the reason, not of the place
-that raises it. `docs/errors.md` is generated from this table. Streams carry `streamlog.v1.Error`,
+that raises it. `docs/reference/errors.md` is generated from this table. Streams carry `streamlog.v1.Error`,
 unary calls the same content as google.rpc.Status details; both mappings are in
 `streamlog/broker/error_mapping.py`, and the client's counterpart in `streamlog/client/errors.py`.
 
@@ -98,7 +98,7 @@ class Reason(Enum):
     AUTHENTICATION_REQUIRED = ReasonInfo(
         UNAUTHENTICATED,
         "The cluster serves only those who log in, and the call has no credentials.",
-        "Give the client a user and a password, an API key or a token: security.md.",
+        "Give the client a user and a password, an API key or a token: security-model.md.",
     )
     AUTHENTICATION_FAILED = ReasonInfo(
         UNAUTHENTICATED,

@@ -1,4 +1,4 @@
-"""Records in Kafka's encoding (docs/formats.md), and their conversion from and to a RecordSet.
+"""Records in Kafka's encoding (docs/internals/formats.md), and their conversion from and to a RecordSet.
 
 This is work per record: for Kafka's batches it never runs on a node's event loop. It is the reference:
 the compiled codec has a fast path for the three functions that it names alike.

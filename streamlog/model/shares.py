@@ -9,7 +9,7 @@ A user who is alone gets exactly the limit. All callers without a login count as
 `ANONYMOUS`, so the reserve is never used in a cluster without logins.
 
 Replicated state machines, which know who holds what from their state, call `room`. Code that
-counts in memory uses a `Shares`. docs/sharing.md lists the limits, and ADR 44 gives the reasons.
+counts in memory uses a `Shares`. docs/explanation/sharing.md lists the limits, and ADR 44 gives the reasons.
 """
 
 from __future__ import annotations

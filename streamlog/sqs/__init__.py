@@ -1,4 +1,4 @@
-"""The HTTP APIs of Amazon SQS and SNS, on a cluster's queues (docs/sqs.md, ADR 39).
+"""The HTTP APIs of Amazon SQS and SNS, on a cluster's queues (docs/developers/sqs.md, ADR 39).
 
 A request passes `application`, `signatures` and `protocols`, and reaches an
 action in `queues`, `sending`, `receiving`, `move_tasks`, `topics`, `subscriptions`, `publishing` or

@@ -2,7 +2,7 @@
 
 The content begins with the log's identity (format version 2; version 1 had none), so that a file
 of another log, which landed here by a misdirected write or an operator's hand, is not taken for
-the log's own (docs/formats-journal.md).
+the log's own (docs/internals/formats-journal.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Small files that are written whole: identity, checkpoints, snapshots.
 
-Magic, checksum, format version and length come before the content (docs/formats-journal.md).
+Magic, checksum, format version and length come before the content (docs/internals/formats-journal.md).
 A file appears by write to `<path>.tmp`, fsync, rename, fsync of the directory: after a crash the
 path holds the old content, the new one, or nothing when there was no old one; never a part.
 """

@@ -47,8 +47,14 @@ PAGES = sorted(
 )
 OPERATORS = [
     DOCS / f"{name}.md"
-    for name in ("operations", "troubleshooting", "upgrade", "guarantees", "client", "from-kafka")
-    if (DOCS / f"{name}.md").exists()
+    for name in (
+        "operators/operations",
+        "operators/troubleshooting",
+        "operators/upgrade",
+        "explanation/guarantees",
+        "developers/client",
+        "reference/kafka-to-python",
+    )
 ]
 """Pages that name settings, reasons, events and the like in the middle of sentences."""
 APPLICATION: Any = typer.main.get_command(build())
@@ -151,12 +157,14 @@ def test_reasons_exist(page: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "page", [page for page in OPERATORS if page.stem != "from-kafka"], ids=name_of
+    "page", [page for page in OPERATORS if page.stem != "kafka-to-python"], ids=name_of
 )
 def test_names_with_underscores_exist(page: Path) -> None:
     """Log events, problems, and arguments, methods and values of the client."""
-    log_events = re.findall(r"^\| `(\w+)` \|", (DOCS / "log-events.md").read_text(), re.MULTILINE)
-    errors = re.findall(r"`([a-z_]+)`", (DOCS / "errors.md").read_text())
+    log_events = re.findall(
+        r"^\| `(\w+)` \|", (DOCS / "reference" / "log-events.md").read_text(), re.MULTILINE
+    )
+    errors = re.findall(r"`([a-z_]+)`", (DOCS / "reference" / "errors.md").read_text())
     known = {*log_events, *errors, *METRICS, *Problem, *client_names()}
     unknown = {
         word
@@ -181,7 +189,7 @@ def columns(page: Path, *head: str) -> list[list[str]]:
 
 def test_what_replaces_kafkas_calls_and_settings_exists() -> None:
     """Methods, arguments, settings: whatever stands in our columns."""
-    page = DOCS / "from-kafka.md"
+    page = DOCS / "reference" / "kafka-to-python.md"
     calls = columns(page, "confluent-kafka", "aiokafka", "here")
     assert len(calls) > 15
     for row in calls:
@@ -216,7 +224,7 @@ def is_ours(kind: type) -> bool:
 
 def test_the_client_page_is_complete() -> None:
     """Every class that users meet, every argument of the constructors, every way to send and read."""
-    page = (DOCS / "client.md").read_text()
+    page = (DOCS / "developers" / "client.md").read_text()
     errors = [
         name
         for name in streamlog.client.__all__
@@ -245,7 +253,7 @@ def test_the_client_page_is_complete() -> None:
 
 def test_every_promise_names_tests_that_exist() -> None:
     """Each section of the guarantees; and every planted bug belongs to some promise."""
-    page = (DOCS / "guarantees.md").read_text()
+    page = (DOCS / "explanation" / "guarantees.md").read_text()
     sections = re.findall(r"^## (\d+\. .*?)\n(.*?)(?=^## )", page, re.DOTALL | re.MULTILINE)
     assert len(sections) >= 10
     for title, text in sections:
@@ -358,7 +366,7 @@ def test_measured_figures_are_those_of_the_benchmarks() -> None:
 
 def kafkas() -> set[str]:
     """Names of the first column of the tables that are about Kafka."""
-    page = DOCS / "from-kafka.md"
+    page = DOCS / "reference" / "kafka-to-python.md"
     text = page.read_text() if page.exists() else ""
     cells = re.findall(r"^\| ([^|]*) \|", text, re.MULTILINE)
     return {name for cell in cells for name in re.findall(r"`([a-z.]+)", cell)}

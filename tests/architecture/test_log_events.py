@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "log-events.md"
+PAGE = ROOT / "docs" / "reference" / "log-events.md"
 LOGGERS = {"_LOG", "_log", "logger", "LOG", "log"}
 LEVELS = {
     "debug": "debug",

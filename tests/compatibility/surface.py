@@ -33,7 +33,7 @@ from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.server.metrics.catalog import SECTIONS
 
 SETTINGS = {"node": NODE_SETTINGS, "topic": TOPIC_SETTINGS, "queue": QUEUE_SETTINGS}
-LOG_EVENTS = Path(streamlog.client.__file__).parents[2] / "docs" / "log-events.md"
+LOG_EVENTS = Path(streamlog.client.__file__).parents[2] / "docs" / "reference" / "log-events.md"
 
 
 class Facts(NamedTuple):

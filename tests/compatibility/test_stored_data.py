@@ -90,8 +90,8 @@ async def test_stored_data_opens_whole(
 
 
 def test_each_data_format_has_its_archive() -> None:
-    """Each was made at the commit that docs/upgrade.md names, and so was that of the release."""
-    page = (Path(__file__).parents[2] / "docs" / "upgrade.md").read_text()
+    """Each was made at the commit that docs/operators/upgrade.md names, and so was that of the release."""
+    page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()
     told = {
         f"format-{number}.tar.xz": commit
         for number, commit in re.findall(r"^\| (\d+) \| `([0-9a-f]+)` \|$", page, re.MULTILINE)

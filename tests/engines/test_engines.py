@@ -14,7 +14,7 @@ from streamlog.client.sync import Client
 from tests.fakes.node_processes import until
 from tests.integration.test_examples import EVERYWHERE, compiled, pieces
 
-PAGE = Path(__file__).parents[2] / "docs" / "analytics.md"
+PAGE = Path(__file__).parents[2] / "docs" / "developers" / "analytics.md"
 WAIT_S = 300
 
 # What the engines say of each other's versions, and of their own sockets.

@@ -52,7 +52,7 @@ EXAMPLES = {
 """What each of them prints, among other things."""
 PAGES = sorted(
     path
-    for path in [*ROOT.glob("docs/*.md"), ROOT / "CONTRIBUTING.md", ROOT / "ARCHITECTURE.md"]
+    for path in [*ROOT.glob("docs/**/*.md"), ROOT / "CONTRIBUTING.md", ROOT / "ARCHITECTURE.md"]
     if "```python\n" in path.read_text()
 )
 NOT_RUN = "# not run: "

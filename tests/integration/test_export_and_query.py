@@ -265,7 +265,7 @@ def test_without_the_extras(shell):
 
 @pytest.mark.long
 def test_the_commands_of_the_page(shell):
-    page = (Path(__file__).parents[2] / "docs" / "analytics.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "developers" / "analytics.md").read_text()
     lines = re.findall(r"^\$ (streamlog .*)", page, re.MULTILINE)
     assert lines
     for line in lines:

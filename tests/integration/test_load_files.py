@@ -10,7 +10,7 @@ from streamlog.client.sync import Client
 from tests.fakes.cli_shell import Shell
 from tests.integration.test_readme_tour import looks_like, steps
 
-PAGE = Path(__file__).parents[2] / "docs" / "load-a-file.md"
+PAGE = Path(__file__).parents[2] / "docs" / "tutorials" / "load-a-file.md"
 
 
 @pytest.fixture

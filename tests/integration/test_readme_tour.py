@@ -21,7 +21,7 @@ from tests.fakes.node_processes import free_addresses
 ROOT = Path(__file__).parents[2]
 EXPECTED = {
     "README.md": ["b'bike-1 is out'\nb'bike-1 is back'\n", "", "b'bike-1 is out'\n"],
-    "docs/tour.md": ["…b'bike-1' b'serviced'\n"],
+    "docs/tutorials/tour.md": ["…b'bike-1' b'serviced'\n"],
 }
 """What the Python programs of each page print."""
 TIMEOUT_S = 180

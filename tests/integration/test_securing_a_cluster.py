@@ -1,4 +1,4 @@
-"""docs/securing-a-cluster.md, followed on real nodes: its own settings and commands are used."""
+"""docs/operators/securing-a-cluster.md, followed on real nodes: its own settings and commands are used."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.fakes.cli_shell import UNDECIDED, Shell
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 from tests.fakes.patience import PATIENT
 
-PAGE = (Path(__file__).parents[2] / "docs/securing-a-cluster.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/operators/securing-a-cluster.md").read_text()
 RELEASE_BEFORE = """
 from streamlog.cli import entry
 from streamlog.model import cluster_version

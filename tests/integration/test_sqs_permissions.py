@@ -235,7 +235,7 @@ def test_the_documented_acls_let_users_send_and_receive(site, tmp_path):
     names = {"shop": "documented-shop", "worker": "documented-worker"}
     shop, worker = (site.user(each, *sender("sqs.other"))[0] for each in names.values())
     there = {"STREAMLOG_BOOTSTRAP": site.node.bootstrap, "XDG_CONFIG_HOME": str(tmp_path)}
-    page = (Path(__file__).parents[2] / "docs/sqs.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/developers/sqs.md").read_text()
     for user, options in re.findall(r"(?m)^streamlog acl allow (\w+) (.*)", page):
         line = f"streamlog acl allow {names[user]} {options}"
         assert typed(line, **there, **site.node.client_environment).exit_code == 0

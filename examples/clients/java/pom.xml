@@ -6,7 +6,7 @@
   <groupId>streamlog.example</groupId>
   <artifactId>client</artifactId>
   <version>1.0.0</version>
-  <description>A streamlog client made of docs/protocol.md and proto/ alone; ../README.md says what it does.</description>
+  <description>A streamlog client made of docs/reference/protocol.md and proto/ alone; ../README.md says what it does.</description>
 
   <properties>
     <maven.compiler.release>17</maven.compiler.release>

@@ -1,6 +1,6 @@
 """Which parts of a journal may rot so that the promises still hold.
 
-Rot in a flush that no later MARK covers can not be told from a torn tail (`docs/guarantees.md`
+Rot in a flush that no later MARK covers can not be told from a torn tail (`docs/explanation/guarantees.md`
 names the window), so only flushes that one covers are struck; and the MARK must be on the platter,
 for the power may be cut next.
 """

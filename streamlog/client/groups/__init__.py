@@ -32,5 +32,5 @@ to send, `Progress.advanced` when the application is done with what it had in ha
 | `worker_progress` | how far a partition may be committed |
 | `worker_dead_letters` | where records go that it gives up |
 
-Epochs and duties of a member are explained in `docs/protocol.md`.
+Epochs and duties of a member are explained in `docs/reference/protocol.md`.
 """

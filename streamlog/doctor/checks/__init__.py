@@ -16,7 +16,7 @@ FINDINGS_PER_CHECK_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A row of the table in docs/doctor.md."""
+    """A row of the table in docs/operators/doctor.md."""
 
     severity: Severity
     find: Callable[[Facts], Iterable[Symptom]]

@@ -42,7 +42,7 @@ def _renew(problem: str) -> Symptom:
 
 
 def cluster_open(facts: Facts) -> Iterator[Symptom]:
-    """A step of docs/securing-a-cluster.md is left."""
+    """A step of docs/operators/securing-a-cluster.md is left."""
     protection = Protection.of(facts)
     remedy = f"The next step to close it: {protection.next_step}."
     if protection.is_open:

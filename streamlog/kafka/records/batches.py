@@ -1,6 +1,6 @@
 """Kafka's record batch (magic 2) and the stored frame: the same records under another header.
 
-docs/formats.md has the bytes. Invariant: what `validated` lets pass, readers of both protocols can read.
+docs/internals/formats.md has the bytes. Invariant: what `validated` lets pass, readers of both protocols can read.
 """
 
 from __future__ import annotations

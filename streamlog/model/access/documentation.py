@@ -1,6 +1,6 @@
-"""Renders `docs/access-rules.md` from the table of rules.
+"""Renders `docs/reference/permissions.md` from the table of rules.
 
-python -m streamlog.model.access.documentation > docs/access-rules.md
+python -m streamlog.model.access.documentation > docs/reference/permissions.md
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from streamlog.model.access.rules import DELEGATIONS, KAFKA_RULES, RULES, Right,
 _HEAD = """# Who may call what
 
 Generated from `streamlog/model/access/rules.py`, the table that nodes check by; a test fails when it is
-stale. [security.md](security.md) says how rights are granted. Nodes may call everything.
+stale. [The security model](../explanation/security-model.md) says how rights are granted. Nodes may call everything.
 
 - **Needs**: without one of these the call is refused. The field of the request names the resource.
 - **For each entry**: an entry without this right is refused alone, or left out of the answer.

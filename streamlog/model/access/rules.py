@@ -1,4 +1,4 @@
-"""Who may call each method. The node's checks, docs/access-rules.md and the tests are made of this table;
+"""Who may call each method. The node's checks, docs/reference/permissions.md and the tests are made of this table;
 a node that serves a method without a rule does not start. Nodes may call everything."""
 
 from __future__ import annotations

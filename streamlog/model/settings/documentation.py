@@ -1,6 +1,6 @@
-"""Renders `docs/configuration.md` from the lists of settings.
+"""Renders `docs/reference/configuration.md` from the lists of settings.
 
-python -m streamlog.model.settings.documentation > docs/configuration.md
+python -m streamlog.model.settings.documentation > docs/reference/configuration.md
 """
 
 from __future__ import annotations
@@ -38,7 +38,11 @@ node starts: variables are inherited, and an older or newer program may have use
 def render() -> str:
     """The whole page."""
     topic = _table("Topics", "Set when a topic is created or altered.", TOPIC_SETTINGS)
-    queue = _table("Queues", "Set when a [queue](queues.md) is created or altered.", QUEUE_SETTINGS)
+    queue = _table(
+        "Queues",
+        "Set when a [queue](../developers/queues.md) is created or altered.",
+        QUEUE_SETTINGS,
+    )
     node = _table("Nodes", _NODES, NODE_SETTINGS)
     return f"{_HEAD}\n{topic}\n{queue}\n{node}"
 

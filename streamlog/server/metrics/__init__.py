@@ -8,9 +8,9 @@
 | `catalog` | every metric: its name, kind, labels, meaning and what to do |
 | `samples`, `sources` | values of the catalog's metrics, taken from a node |
 | `exposition` | samples as Prometheus reads them |
-| `documentation` | the catalog as `docs/metrics.md` |
+| `documentation` | the catalog as `docs/reference/metrics.md` |
 | `alerts`, `dashboard` | what is worth an alarm, and what a picture |
-| `monitoring_documentation` | those as `deploy/monitoring` and `docs/alerts.md` |
+| `monitoring_documentation` | those as `deploy/monitoring` and `docs/reference/alerts.md` |
 
 Whatever can be read from state is read at a scrape; only what would be lost is counted. A scrape
 takes numbers on the event loop, in slices, and makes text of them on the thread that serves it.

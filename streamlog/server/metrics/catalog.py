@@ -1,6 +1,6 @@
 """Every metric of a node: what it means, and what to do when it is high.
 
-One list for the scrape, the HELP lines and `docs/metrics.md`; a sample of a name that is not here
+One list for the scrape, the HELP lines and `docs/reference/metrics.md`; a sample of a name that is not here
 is a defect. Labels are bounded: topics (with the replicas of this node), nodes of the cluster,
 methods, reasons, kinds of work, and the 500 consumer groups and their 500 partitions with most lag
 and the 500 fullest queues (of those whose coordinator is this node); never clients.

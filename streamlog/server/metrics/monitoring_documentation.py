@@ -1,4 +1,4 @@
-"""Renders Prometheus' rules, Grafana's dashboard and `docs/alerts.md`.
+"""Renders Prometheus' rules, Grafana's dashboard and `docs/reference/alerts.md`.
 
 python -m streamlog.server.metrics.monitoring_documentation PATH > PATH
 """
@@ -18,12 +18,12 @@ _HEAD = """# Alerts and dashboard
 Generated from `streamlog/server/metrics/alerts.py`; a test fails when it is stale. Each rule is tested by `promtool` with samples that fire and samples that do not.
 
 ## Set up
-1. Give each node an [`operations.bind`](operations.md#health-over-http) that Prometheus reaches.
-2. Scrape each cluster as a job of its own, with "streamlog" in its name, and load [alerts.yaml](../deploy/monitoring/alerts.yaml).
-   [prometheus.yaml](../deploy/monitoring/prometheus.yaml) does both for `streamlog dev --nodes 3`:
+1. Give each node an [`operations.bind`](../operators/operations.md#health-over-http) that Prometheus reaches.
+2. Scrape each cluster as a job of its own, with "streamlog" in its name, and load [alerts.yaml](../../deploy/monitoring/alerts.yaml).
+   [prometheus.yaml](../../deploy/monitoring/prometheus.yaml) does both for `streamlog dev --nodes 3`:
    `prometheus --config.file deploy/monitoring/prometheus.yaml --web.listen-address 127.0.0.1:9090`.
 3. In Alertmanager, route by the label `severity`: wake somebody for `critical`; `warning` can wait for the next working day.
-4. In Grafana, import [dashboard.json](../deploy/monitoring/dashboard.json): health, firing alerts, traffic, groups, queues, replication, storage and nodes.
+4. In Grafana, import [dashboard.json](../../deploy/monitoring/dashboard.json): health, firing alerts, traffic, groups, queues, replication, storage and nodes.
 
 Thresholds suit most clusters; change them in your copy. How much lag is too much only you know, so add a rule such as
 `streamlog_group_longest_lag_seconds{group="billing"} > 300`. Rules see the groups, partitions and queues that [metrics](metrics.md#consumer-groups) name: 500 of each on a node.
@@ -35,7 +35,7 @@ def files() -> dict[str, str]:
     return {
         "deploy/monitoring/alerts.yaml": _rules(),
         "deploy/monitoring/dashboard.json": json.dumps(dashboard(), indent=1) + "\n",
-        "docs/alerts.md": _page(),
+        "docs/reference/alerts.md": _page(),
     }
 
 

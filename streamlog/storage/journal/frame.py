@@ -2,7 +2,7 @@
 
 A journal file is a row of 4 KiB blocks. Block 0 is the header; every flush starts on a fresh block
 with a MARK frame, goes on with the frames of the flush, and ends in zeros up to the next block.
-docs/formats-journal.md has the tables. A frame's checksum covers the journal id, the file sequence and
+docs/internals/formats-journal.md has the tables. A frame's checksum covers the journal id, the file sequence and
 the frame; so a frame of the file's earlier life, of another file or of another node never passes, and
 since each frame names the checksum of the one before, no frame passes after a different one.
 

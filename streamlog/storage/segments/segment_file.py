@@ -2,7 +2,7 @@
 
 A segment file is a serialized `streamlog.v1.BatchSet`: first `SegmentInfo segment = 2`, then the
 frames of `batches = 1` (see `streamlog/model/batch`), at sealing maybe `SegmentFooter footer = 3`.
-SegmentInfo has one fixed encoding (docs/formats.md).
+SegmentInfo has one fixed encoding (docs/internals/formats.md).
 
 A file is named after the offset at which it begins, 20 digits, and lives in the directory of its
 group. Files beside it have the same number: `.index` and `.timeindex` belong to the segment of

@@ -12,7 +12,7 @@ A time entry (t, o) says: in the range that begins at offset o, the largest time
 segment's data batches rises to t. Timestamps ascend strictly, so the first batch at or after a
 time lies in the range of the first entry with t at or above it. Control batches do not count.
 
-On disk both are sealed files (docs/formats.md): a head, with a CRC32C of its own so that it can be
+On disk both are sealed files (docs/internals/formats.md): a head, with a CRC32C of its own so that it can be
 read alone, then columns. One that is missing or damaged is rebuilt from the segment.
 
 Memory: 16 bytes a range and as much a time entry; at 16 KiB a range 1 to 2 MiB per GiB.

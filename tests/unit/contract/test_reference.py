@@ -1,4 +1,4 @@
-"""docs/api.md is what the comments in proto/ say today."""
+"""docs/reference/grpc-api.md is what the comments in proto/ say today."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pathlib import Path
 
 from contract import reference
 
-PAGE = Path(__file__).parents[3] / "docs" / "api.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "grpc-api.md"
 
 
 def test_the_page_is_fresh() -> None:
-    """`python -m contract.reference > docs/api.md` would change nothing."""
+    """`python -m contract.reference > docs/reference/grpc-api.md` would change nothing."""
     assert PAGE.read_text() == reference.render()
 
 

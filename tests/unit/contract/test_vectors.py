@@ -110,7 +110,7 @@ def test_refused_batches(vector: dict[str, Any]) -> None:
 
 
 def read_as_the_page_says(response: FetchResponse, from_offset: int) -> list[dict[str, Any]] | None:
-    """What docs/protocol.md tells consumers to do; None when a checksum is wrong."""
+    """What docs/reference/protocol.md tells consumers to do; None when a checksum is wrong."""
     made: list[dict[str, Any]] = []
     for batch in response.batches:
         if batch.format_and_flags & FLAGS_OF_READERS["control"]:

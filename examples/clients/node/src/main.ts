@@ -1,4 +1,4 @@
-/** A streamlog client made of docs/protocol.md and proto/ alone; ../README.md says what it does. */
+/** A streamlog client made of docs/reference/protocol.md and proto/ alone; ../README.md says what it does. */
 import { Cluster } from "./cluster.js";
 import { consume } from "./consume.js";
 import { Flags } from "./flags.js";

@@ -6,12 +6,14 @@ from pathlib import Path
 
 from streamlog.cli.documentation import render
 
-PAGE = Path(__file__).parents[4] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[4] / "docs" / "reference" / "commands.md"
 
 
 def test_the_page_is_what_the_commands_say() -> None:
     """Every command with its options and examples; made anew after a change of the help."""
-    assert PAGE.read_text() == render(), "python -m streamlog.cli.documentation > docs/cli.md"
+    assert PAGE.read_text() == render(), (
+        "python -m streamlog.cli.documentation > docs/reference/commands.md"
+    )
 
 
 def test_options_and_settings_are_each_in_one_place() -> None:

@@ -13,7 +13,7 @@ from streamlog.cli.records import parser, printer
 from streamlog.cli.records.positions import parse_range
 from tests.fakes.loaded_input import load
 
-PAGE = (Path(__file__).parents[4] / "docs" / "command-line.md").read_text()
+PAGE = (Path(__file__).parents[4] / "docs" / "developers" / "command-line.md").read_text()
 
 
 def section(title: str) -> str:

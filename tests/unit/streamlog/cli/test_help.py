@@ -117,7 +117,11 @@ def test_whoever_talks_to_a_cluster_takes_its_name(path: tuple[str, ...]) -> Non
 
 def test_the_documents_name_only_commands_that_exist() -> None:
     """`streamlog x y` in README, docs and examples is a command, and its options exist."""
-    for page in [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted(ROOT.glob("docs/*.md"))]:
+    for page in [
+        ROOT / "README.md",
+        ROOT / "CONTRIBUTING.md",
+        *sorted(ROOT.glob("docs/[!a]*/*.md")),
+    ]:
         for line in re.findall(r"^(?:.*\| )?streamlog ([a-z].*)$", page.read_text(), re.MULTILINE):
             arguments = shlex.split(re.split(r" [<|&#]", line)[0])
             path = next((p for p in COMMANDS if tuple(arguments[: len(p)]) == p), None)

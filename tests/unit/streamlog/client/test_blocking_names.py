@@ -1,4 +1,4 @@
-"""The blocking client has the names of the other one, but for those that docs/client.md tells."""
+"""The blocking client has the names of the other one, but for those that docs/developers/client.md tells."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from streamlog import client
 from streamlog.client import sync
 
-PAGE = Path(__file__).parents[4] / "docs" / "client.md"
+PAGE = Path(__file__).parents[4] / "docs" / "developers" / "client.md"
 WITHOUT = {
     "Admin": set[str](),
     "Producer": {"refresh_soon", "room", "writer"},

@@ -49,7 +49,7 @@ def found(**changes):
 
 
 def test_the_manual_lists_every_check_in_its_order():
-    page = (Path(__file__).parents[4] / "docs/doctor.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/operators/doctor.md").read_text()
     rows = re.findall(r"^\| `(\w+)` \| (critical|warning|notice) \|", page, re.MULTILINE)
     assert rows == [(check.name, check.severity) for check in CHECKS]
 

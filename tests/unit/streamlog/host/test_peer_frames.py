@@ -131,8 +131,8 @@ def test_details_that_are_too_long_are_left_out() -> None:
 
 
 def test_the_documented_bytes() -> None:
-    """A preface, a message, the half-close and two statuses are what docs/peer-streams.md says."""
-    document = (Path(__file__).parents[4] / "docs" / "peer-streams.md").read_text()
+    """A preface, a message, the half-close and two statuses are what docs/internals/peer-streams.md says."""
+    document = (Path(__file__).parents[4] / "docs" / "internals" / "peer-streams.md").read_text()
     failure = CallFailed(StatusCode.NOT_FOUND, "no", b"\x08")
     for what, data in (
         ("client's preface for `/a.B/C`, listener id 1", client_preface(1, "/a.B/C")),

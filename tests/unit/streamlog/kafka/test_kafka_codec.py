@@ -57,7 +57,7 @@ def test_secrets_are_in_no_repr():
 
 
 def test_the_page_of_apis_is_current():
-    assert (ROOT / "docs/kafka-apis.md").read_text() == render()
+    assert (ROOT / "docs/reference/kafka-apis.md").read_text() == render()
     with silence():
         world = KafkaWorld(nodes=1)
         served = {each.api_key for each in world.kafka().ask(ApiVersionsRequest()).api_keys}

@@ -14,7 +14,7 @@ from streamlog.model.error_documentation import CODE_NAMES, render
 from streamlog.model.errors import Reason, StreamlogError
 
 ROOT = Path(__file__).parents[4]
-PAGE = ROOT / "docs" / "errors.md"
+PAGE = ROOT / "docs" / "reference" / "errors.md"
 NODE_SOURCES = [
     path
     for path in sorted((ROOT / "streamlog").rglob("*.py"))
@@ -98,8 +98,8 @@ def test_a_reason_is_complete(reason: Reason) -> None:
 
 
 def test_the_guarantees_name_every_indefinite_reason() -> None:
-    """docs/guarantees.md lists them, and no other."""
-    text = (ROOT / "docs" / "guarantees.md").read_text()
+    """docs/explanation/guarantees.md lists them, and no other."""
+    text = (ROOT / "docs" / "explanation" / "guarantees.md").read_text()
     paragraph = text.partition("## Definite and indefinite errors")[2].partition("\n## ")[0]
     named = {reason.name for reason in Reason if reason.name in paragraph}
     assert named == {reason.name for reason in Reason if reason.info.indefinite}

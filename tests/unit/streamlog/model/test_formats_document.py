@@ -1,4 +1,4 @@
-"""docs/formats.md tells the truth."""
+"""docs/internals/formats.md tells the truth."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def frame() -> bytes:
 
 def test_the_vector_is_what_is_written() -> None:
     """Byte for byte, and it reads back."""
-    text = (ROOT / "docs" / "formats.md").read_text()
+    text = (ROOT / "docs" / "internals" / "formats.md").read_text()
     found = re.search(r"```vector\n(.*?)```", text, re.DOTALL)
     assert found is not None
     vector = bytes.fromhex("".join(found.group(1).split()))

@@ -1,4 +1,4 @@
-"""docs/protocol.md tells the truth: its example, its names and its limits are the code's."""
+"""docs/reference/protocol.md tells the truth: its example, its names and its limits are the code's."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from streamlog.v1 import (
     record_service_pb2,
 )
 
-PAGE = (Path(__file__).parents[4] / "docs" / "protocol.md").read_text()
+PAGE = (Path(__file__).parents[4] / "docs" / "reference" / "protocol.md").read_text()
 FILES: list[FileDescriptor] = [
     module.DESCRIPTOR
     for module in (
@@ -68,7 +68,7 @@ OTHER_NAMES = {
     "proto/streamlog/cluster",
     "proto/streamlog/v1",
     "streamlog.v1",
-    # These are in queue_service.proto, which docs/queues.md describes.
+    # These are in queue_service.proto, which docs/developers/queues.md describes.
     "Receive",
     "Settle",
     "wait_ms",

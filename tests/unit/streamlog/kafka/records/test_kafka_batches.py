@@ -77,7 +77,7 @@ def read_natively(frames):
 
 
 async def test_the_vectors_of_the_document():
-    page = (Path(__file__).parents[5] / "docs/formats.md").read_text()
+    page = (Path(__file__).parents[5] / "docs/internals/formats.md").read_text()
     fetched, frame = map(bytes.fromhex, re.findall(r"```vector\n(.*?)```", page, re.DOTALL)[1:])
     assert read_batches(fetched) == {41: Event(b"hello", b"k", (("h", None),))}
     assert await stored(fetched, 41) == frame

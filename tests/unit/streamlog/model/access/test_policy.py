@@ -67,7 +67,9 @@ def test_a_pattern_matches_nothing_outside_its_prefixes():
 
 
 def test_the_page_of_rules_is_current():
-    assert (Path(__file__).parents[5] / "docs" / "access-rules.md").read_text() == render()
+    assert (
+        Path(__file__).parents[5] / "docs" / "reference" / "permissions.md"
+    ).read_text() == render()
 
 
 def test_no_wildcard_shows_the_scheduled_records_of_all_topics():

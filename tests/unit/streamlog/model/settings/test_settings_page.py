@@ -4,7 +4,7 @@ from pathlib import Path
 
 from streamlog.model.settings.documentation import render
 
-PAGE = Path(__file__).parents[5] / "docs" / "configuration.md"
+PAGE = Path(__file__).parents[5] / "docs" / "reference" / "configuration.md"
 
 
 def test_the_page_is_what_the_settings_say() -> None:

@@ -12,7 +12,7 @@ from streamlog.server.metrics.catalog import METRICS, SECTIONS, Kind, MetricInfo
 from streamlog.server.metrics.documentation import render
 
 ROOT = Path(__file__).parents[5]
-PAGE = ROOT / "docs" / "metrics.md"
+PAGE = ROOT / "docs" / "reference" / "metrics.md"
 FILLING = ("server/metrics/sources.py", "server/operations.py")
 UNBOUNDED = {"client", "peer", "address", "producer", "member", "offset", "key"}
 
@@ -51,17 +51,19 @@ def test_a_metric_is_named_and_explained(metric: MetricInfo) -> None:
 
 def test_what_is_referred_to_exists() -> None:
     """Advice that names another metric, or a setting, names one that there is."""
-    settings = (ROOT / "docs" / "configuration.md").read_text()
+    settings = (ROOT / "docs" / "reference" / "configuration.md").read_text()
     for metric in METRICS.values():
         text = f"{metric.meaning} {metric.advice}"
         assert set(re.findall(r"streamlog_[a-z_]+[a-z]", text)) <= set(METRICS), metric.name
-        for key in re.findall(r"\b[a-z]+(?:\.[a-z]+)+\b", text.replace("docs/errors.md", "")):
+        for key in re.findall(
+            r"\b[a-z]+(?:\.[a-z]+)+\b", text.replace("docs/reference/errors.md", "")
+        ):
             assert f"`{key}`" in settings, f"{metric.name}: {key}"
 
 
 def test_alerts_are_about_metrics_that_exist() -> None:
-    """docs/operations.md names metrics of the catalog, with labels that they have."""
-    text = (ROOT / "docs" / "operations.md").read_text()
+    """docs/operators/operations.md names metrics of the catalog, with labels that they have."""
+    text = (ROOT / "docs" / "operators" / "operations.md").read_text()
     for name, label in re.findall(r"(streamlog_[a-z_]+[a-z])(?:\{([a-z]+)=)?", text):
         metric = METRICS[name.removesuffix("_bucket")]
         assert not label or label in metric.labels, name

@@ -2,7 +2,7 @@ package streamlog.example;
 
 import java.util.Arrays;
 
-/** A streamlog client made of docs/protocol.md and proto/ alone; ../README.md says what it does. */
+/** A streamlog client made of docs/reference/protocol.md and proto/ alone; ../README.md says what it does. */
 public final class Main {
   private Main() {}
 

@@ -51,7 +51,7 @@ _CRITICAL: Final = (
         "{instance} does not answer.",
         "Start it; the end of its log says why it stopped. If it runs, check operations.bind and"
         " the network.",
-        "troubleshooting#a-node-ends-at-once",
+        "operators/troubleshooting#a-node-ends-at-once",
     ),
     Alert(
         "NoNodeScraped",
@@ -59,7 +59,7 @@ _CRITICAL: Final = (
         5,
         "Prometheus knows no node, so no other alert can fire.",
         "Scrape the nodes in a job with streamlog in its name.",
-        "alerts#set-up",
+        "reference/alerts#set-up",
     ),
     Alert(
         "NodeFailed",
@@ -67,7 +67,7 @@ _CRITICAL: Final = (
         0,
         "{instance} cannot continue.",
         "Read the event `node_failed` in its log; replace the disk if it names one.",
-        "troubleshooting#a-node-failed",
+        "operators/troubleshooting#a-node-failed",
     ),
     Alert(
         "NodesCutOff",
@@ -75,7 +75,7 @@ _CRITICAL: Final = (
         5,
         "Nodes of {job} do not hear each other.",
         "`streamlog cluster status` names them. If all run, look at the network between them.",
-        "troubleshooting#nodes-do-not-find-each-other",
+        "operators/troubleshooting#nodes-do-not-find-each-other",
     ),
     Alert(
         "NoMetadataLeader",
@@ -83,7 +83,7 @@ _CRITICAL: Final = (
         1,
         "{job} does not have exactly one leading controller: topics and users cannot be changed.",
         "Start a majority of the controllers. With two leaders, the job holds two clusters.",
-        "troubleshooting#leader_not_available-request_timed_out-metadata_unavailable",
+        "operators/troubleshooting#leader_not_available-request_timed_out-metadata_unavailable",
     ),
     Alert(
         "PartitionsWithoutLeader",
@@ -92,7 +92,7 @@ _CRITICAL: Final = (
         "Partitions of {job} can be neither written nor read.",
         "A majority of their replicas is down or cut off: start the nodes that"
         " `streamlog cluster status` names.",
-        "troubleshooting#leader_not_available-request_timed_out-metadata_unavailable",
+        "operators/troubleshooting#leader_not_available-request_timed_out-metadata_unavailable",
     ),
     Alert(
         "ReplicasFailed",
@@ -100,7 +100,7 @@ _CRITICAL: Final = (
         1,
         "Replicas on {instance} have stopped, by damage or a defect.",
         "Read the errors in its log, then restart it.",
-        "troubleshooting#a-replica-is-damaged-after-a-start",
+        "operators/troubleshooting#a-replica-is-damaged-after-a-start",
     ),
     Alert(
         "DiskAlmostFull",
@@ -108,7 +108,7 @@ _CRITICAL: Final = (
         1,
         "{instance} refuses records, or will soon: its disk is near the reserve.",
         "Add space, or shorten the retention of the largest topics.",
-        "troubleshooting#disk_full",
+        "operators/troubleshooting#disk_full",
     ),
     Alert(
         "QueueLosesMessages",
@@ -116,7 +116,7 @@ _CRITICAL: Final = (
         0,
         "Messages of the queue {queue} were deleted before they were done.",
         "Raise the retention of its topics, and add workers.",
-        "queues#limits",
+        "developers/queues#limits",
     ),
 )
 
@@ -127,7 +127,7 @@ _WARNINGS: Final = (
         10,
         "{instance} has not caught up.",
         "Its /readyz names the reasons. Restart no other node meanwhile.",
-        "troubleshooting#a-node-stays-not-ready-after-a-restart",
+        "operators/troubleshooting#a-node-stays-not-ready-after-a-restart",
     ),
     Alert(
         "NodeProblem",
@@ -135,7 +135,7 @@ _WARNINGS: Final = (
         5,
         "{instance} has the problem {problem}.",
         "`streamlog cluster status` says what to do.",
-        "troubleshooting#while-it-runs",
+        "operators/troubleshooting#while-it-runs",
     ),
     Alert(
         "NodeRestartsOften",
@@ -143,7 +143,7 @@ _WARNINGS: Final = (
         0,
         "{instance} was started more than three times in an hour.",
         "The service manager's log says why it ends; look for a limit on memory.",
-        "troubleshooting#a-node-failed",
+        "operators/troubleshooting#a-node-failed",
     ),
     Alert(
         "NodeLeftOutOfService",
@@ -151,7 +151,7 @@ _WARNINGS: Final = (
         24 * 60,
         "A node of {job} has had the condition {condition} for a day.",
         "`streamlog node list` names it: return it to service, or remove it.",
-        "operations#restart-nodes",
+        "operators/operations#restart-nodes",
     ),
     Alert(
         "UnderReplicated",
@@ -159,7 +159,7 @@ _WARNINGS: Final = (
         10,
         "The next failure may stop partitions of {job}: replicas are down or far behind.",
         "`streamlog cluster status` names the node.",
-        "troubleshooting#streamlog_partitions_under_replicated-stays-above-0",
+        "operators/troubleshooting#streamlog_partitions_under_replicated-stays-above-0",
     ),
     Alert(
         "ElectionsFrequent",
@@ -167,7 +167,7 @@ _WARNINGS: Final = (
         0,
         "{instance} began elections in more than four of the last twelve five-minute periods.",
         "Heartbeats get lost: look at the network and the load, or raise election.timeout.ms.",
-        "troubleshooting#elections-without-failures",
+        "operators/troubleshooting#elections-without-failures",
     ),
     Alert(
         "MovesStalled",
@@ -176,7 +176,7 @@ _WARNINGS: Final = (
         15,
         "Partitions of {job} are moving, and nothing is copied.",
         "`streamlog partition moves` says what they wait for.",
-        "troubleshooting#a-move-does-not-end",
+        "operators/troubleshooting#a-move-does-not-end",
     ),
     Alert(
         "DataDamaged",
@@ -184,7 +184,7 @@ _WARNINGS: Final = (
         10,
         "Damaged data on {instance} is not being repaired.",
         "`streamlog cluster status` names the partitions; start the nodes with their other replicas.",
-        "operations#damaged-data",
+        "operators/operations#damaged-data",
     ),
     Alert(
         "DiskFailing",
@@ -192,7 +192,7 @@ _WARNINGS: Final = (
         0,
         "{instance} found damaged data several times in a day.",
         "Replace its disk.",
-        "operations#replace-a-dead-node-or-a-lost-disk",
+        "operators/operations#replace-a-dead-node-or-a-lost-disk",
     ),
     Alert(
         "DiskFillingUp",
@@ -200,7 +200,7 @@ _WARNINGS: Final = (
         60,
         "At the rate of the last six hours, the disk of {instance} is full within a day.",
         "Add space, or shorten the retention of the largest topics.",
-        "operations#disk-space",
+        "operators/operations#disk-space",
     ),
     Alert(
         "FsyncSlow",
@@ -208,7 +208,7 @@ _WARNINGS: Final = (
         10,
         "The disk of {instance} delays acknowledgements.",
         "Give the node a faster disk, or one of its own.",
-        "troubleshooting#every-acknowledgement-takes-long",
+        "operators/troubleshooting#every-acknowledgement-takes-long",
     ),
     Alert(
         "JournalAlmostFull",
@@ -216,7 +216,7 @@ _WARNINGS: Final = (
         5,
         "Checkpoints on {instance} do not keep up: records are refused soon.",
         "Raise journal.files, or find what makes its disk slow.",
-        "troubleshooting#overloaded-or-produce-gets-slow-under-load",
+        "operators/troubleshooting#overloaded-or-produce-gets-slow-under-load",
     ),
     Alert(
         "EventLoopSlow",
@@ -224,7 +224,7 @@ _WARNINGS: Final = (
         10,
         "{instance} has more work than its core does.",
         "Give it a core of its own, or move partitions to other nodes.",
-        "operations#move-partitions-and-leaders",
+        "operators/operations#move-partitions-and-leaders",
     ),
     Alert(
         "RequestsFail",
@@ -233,7 +233,7 @@ _WARNINGS: Final = (
         10,
         "{instance} keeps refusing clients with {reason}.",
         "Its log has the details of an internal error; the others need room, or less load.",
-        "troubleshooting#writing",
+        "operators/troubleshooting#writing",
     ),
     Alert(
         "ConnectionsNearLimit",
@@ -241,7 +241,7 @@ _WARNINGS: Final = (
         5,
         "{instance} will soon refuse connections.",
         "Raise its limit on open files, or find the clients that connect for each call.",
-        "operations#connections",
+        "operators/operations#connections",
     ),
     Alert(
         "ClockOff",
@@ -249,7 +249,7 @@ _WARNINGS: Final = (
         10,
         "The clock of {instance} differs from the others.",
         "Look after its NTP.",
-        "troubleshooting#a-clock-is-wrong",
+        "operators/troubleshooting#a-clock-is-wrong",
     ),
     Alert(
         "RetentionStopped",
@@ -257,7 +257,7 @@ _WARNINGS: Final = (
         120,
         "{instance} is not certain of the time and deletes nothing by age, so its disk fills.",
         "Set the clocks, and start the nodes that are down.",
-        "operations#clocks",
+        "operators/operations#clocks",
     ),
     Alert(
         "CertificateExpires",
@@ -266,7 +266,7 @@ _WARNINGS: Final = (
         10,
         "A certificate of {instance} expires within 14 days.",
         "Run `streamlog certs renew` and copy the files; no node restarts.",
-        "securing-a-cluster#renew-certificates",
+        "operators/securing-a-cluster#renew-certificates",
     ),
     Alert(
         "LoginsFail",
@@ -274,7 +274,7 @@ _WARNINGS: Final = (
         0,
         "More than 20 logins to {job} failed in ten minutes.",
         "The event `login_refused` names user and address: an old password, or somebody who guesses.",
-        "securing-a-cluster#when-nobody-can-log-in",
+        "operators/securing-a-cluster#when-nobody-can-log-in",
     ),
     Alert(
         "GroupLagNearRetention",
@@ -283,7 +283,7 @@ _WARNINGS: Final = (
         10,
         "The group {group} is behind by half of the retention of {topic}: records may go unread.",
         "Start or add members, or raise retention.ms; delete the group if nobody needs it.",
-        "troubleshooting#the-lag-of-a-consumer-group-grows",
+        "operators/troubleshooting#the-lag-of-a-consumer-group-grows",
     ),
     Alert(
         "GroupMembersStalled",
@@ -291,7 +291,7 @@ _WARNINGS: Final = (
         5,
         "Consumers of {job} hang, and keep their partitions.",
         "`streamlog group describe` names them; see what their handlers wait for.",
-        "operations#consumer-groups",
+        "operators/operations#consumer-groups",
     ),
     Alert(
         "GroupPartitionsUnowned",
@@ -299,7 +299,7 @@ _WARNINGS: Final = (
         5,
         "Nobody reads partitions that groups of {job} subscribe to.",
         "`streamlog group describe` tells who holds a rebalance up.",
-        "operations#consumer-groups",
+        "operators/operations#consumer-groups",
     ),
     Alert(
         "QueueNotWorked",
@@ -308,7 +308,7 @@ _WARNINGS: Final = (
         15,
         "Messages wait in the queue {queue}, and none is acknowledged.",
         "Start workers. `streamlog queue describe` says whether it is paused, and why.",
-        "queues#policies",
+        "developers/queues#policies",
     ),
     Alert(
         "QueueNearRetention",
@@ -316,7 +316,7 @@ _WARNINGS: Final = (
         5,
         "Retention will soon delete messages that the queue {queue} has not delivered.",
         "Add workers. Until they have caught up, set `hold.retention=true` on the queue.",
-        "queues#retention",
+        "developers/queues#retention",
     ),
     Alert(
         "QueueProblem",
@@ -324,7 +324,7 @@ _WARNINGS: Final = (
         15,
         "The queue {queue} cannot deliver some messages, or cannot store its dead letters.",
         "`streamlog queue describe` says why.",
-        "queues#when-a-queue-does-not-deliver",
+        "developers/queues#when-a-queue-does-not-deliver",
     ),
     Alert(
         "QueueDeadLetters",
@@ -332,7 +332,7 @@ _WARNINGS: Final = (
         0,
         "The queue {queue} has new dead letters.",
         "`streamlog queue dlq list` shows their errors; mend the cause, then redrive them.",
-        "queues#dead-letters",
+        "developers/queues#dead-letters",
     ),
 )
 

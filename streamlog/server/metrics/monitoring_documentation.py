@@ -70,7 +70,7 @@ def _page() -> str:
 
 
 def _row(alert: Alert) -> str:
-    link = alert.see.replace("#", ".md#")
+    link = "../" + alert.see.replace("#", ".md#")
     expression = alert.expression.replace("|", r"\|")
     lasting = f" for {alert.minutes:,} min" if alert.minutes else ""
     summary = _LABEL.sub(r"*\1*", alert.summary)

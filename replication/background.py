@@ -3,7 +3,7 @@
 A node that has lost one of its background tasks looks healthy but no longer does its job. Such
 exceptions are therefore passed to the event loop's exception handler, which also receives those of
 timer callbacks. A real node ends when that handler is called (`streamlog.host.defects`), and the
-simulator fails the run. See docs/adr/0047-a-background-defect-ends-the-node.md.
+simulator fails the run. See docs/adr/0047-exceptions-in-background-work.md.
 """
 
 from __future__ import annotations

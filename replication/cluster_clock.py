@@ -32,7 +32,7 @@ nobody contradicts them, but somebody may notice. A node that comes back from a 
 and an elapsed time that went on together; one that was frozen with both, as a virtual machine is, has
 the time of before until the first answers come, within a heartbeat.
 
-What was rejected is in docs/adr/0020-the-time-is-that-of-most-nodes.md.
+What was rejected is in docs/adr/0020-cluster-clock.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides how much a queue may do, by its owner's permissions and its owner's share of the node.
 
-A queue works on its owner's behalf (docs/adr/0043-background-work-has-an-owner.md). It is *held*
+A queue works on its owner's behalf (docs/adr/0043-owners-of-background-work.md). It is *held*
 while the owner may not read one of its topics, or while the node has no room for its readers. A
 held queue reads and delivers nothing. It keeps its messages, and workers can still settle theirs.
 

@@ -14,7 +14,7 @@ JOBS ?= 2
 RERUNS ?= 0
 
 .PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
-  test-all test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs test-console pictures wheels sanitize crash-states storm fuzz bench cluster clean
+  test-all test-faults test-simulated test-exhaustive test-engines test-kafka test-queues test-sqs test-console docs pictures wheels sanitize crash-states storm fuzz bench cluster clean
 
 help:  ## This list.
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -145,6 +145,23 @@ test-sqs: install  ## moto's suites, Celery and the AWS CLI judge the SQS gatewa
 
 test-console: install  ## A browser walks through the console; needs Chromium (apt-get install chromium).
 	$(BIN)/pytest -p no:xdist -rR --reruns $(RERUNS) tests/console
+
+MERMAID_VERSION := 11.17.2
+
+$(VENV)/.docs: pyproject.toml | $(VENV)/.installed
+	$(BIN)/python -m pip install --quiet --group docs
+	@touch $@
+
+# The site serves its own copy of the script that draws diagrams. Without npm, it shows their source text.
+var/mermaid/mermaid.min.js:
+	@mkdir -p $(@D)
+	@if command -v npm >/dev/null; then cd $(@D) && npm pack --silent mermaid@$(MERMAID_VERSION) >/dev/null && \
+	  tar -xzf mermaid-*.tgz --strip-components=2 package/dist/mermaid.min.js && rm mermaid-*.tgz; \
+	else echo "note: npm is not installed, so the manual shows its diagrams as text" >&2; fi
+
+docs: install $(VENV)/.docs var/mermaid/mermaid.min.js  ## Build the manual as a web site in var/site.
+	PATH="$(abspath $(BIN)):$$PATH" NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
+	@echo "To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory var/site"
 
 pictures: install  ## The pictures of the console in docs/pictures; needs Chromium, and five minutes of traffic.
 	$(BIN)/python -m tests.console.pictures

@@ -1,0 +1,44 @@
+"""A Griffe extension that shows the real signatures of the blocking client.
+
+`streamlog.client.sync` wraps most methods of the asyncio client at run time. Griffe reads only the
+source, so it would show those methods as attributes, or with `*args, **kwargs`.
+"""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any
+
+import griffe
+
+from streamlog.client import sync
+
+
+class BlockingClient(griffe.Extension):
+    """Gives each wrapper the parameters and the summary of the method that it wraps."""
+
+    def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
+        """Complete the blocking classes after the whole package has been read."""
+        if pkg.name != "streamlog":
+            return
+        for name in sync.__all__:
+            documented = pkg[f"client.sync.{name}"]
+            for method, wrapper in vars(getattr(sync, name)).items():
+                wrapped = inspect.unwrap(wrapper)
+                if not inspect.isfunction(wrapped) or wrapped.__module__ == sync.__name__:
+                    continue
+                module = wrapped.__module__.removeprefix("streamlog.")
+                original = pkg[f"{module}.{wrapped.__qualname__}"]
+                written = documented.members[method]
+                function = griffe.Function(
+                    method,
+                    parameters=original.parameters,
+                    returns=written.returns if written.is_function else original.returns,
+                    lineno=written.lineno,
+                )
+                if method != "__init__":
+                    summary = (inspect.getdoc(wrapped) or "").partition("\n\n")[0]
+                    link = f"[`{name}.{method}`][streamlog.client.{name}.{method}]"
+                    text = f"{summary}\n\nThe asyncio client's {link} has the details."
+                    function.docstring = griffe.Docstring(text, parent=function)
+                documented.set_member(method, function)

@@ -53,6 +53,8 @@ OPERATORS = [
         "operators/upgrade",
         "explanation/guarantees",
         "developers/client",
+        "developers/producing",
+        "developers/consuming",
         "reference/kafka-to-python",
     )
 ]
@@ -224,7 +226,8 @@ def is_ours(kind: type) -> bool:
 
 def test_the_client_page_is_complete() -> None:
     """Every class that users meet, every argument of the constructors, every way to send and read."""
-    page = (DOCS / "developers" / "client.md").read_text()
+    guides = ("client", "producing", "consuming")
+    page = "".join((DOCS / "developers" / f"{name}.md").read_text() for name in guides)
     errors = [
         name
         for name in streamlog.client.__all__

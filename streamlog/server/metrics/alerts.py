@@ -308,7 +308,7 @@ _WARNINGS: Final = (
         15,
         "Messages wait in the queue {queue}, and none is acknowledged.",
         "Start workers. `streamlog queue describe` says whether it is paused, and why.",
-        "developers/queues#policies",
+        "developers/queues#order-priority-and-rate-limits",
     ),
     Alert(
         "QueueNearRetention",
@@ -332,7 +332,7 @@ _WARNINGS: Final = (
         0,
         "The queue {queue} has new dead letters.",
         "`streamlog queue dlq list` shows their errors; mend the cause, then redrive them.",
-        "developers/queues#dead-letters",
+        "developers/dead-letters#inspect-and-redrive-dead-letters",
     ),
 )
 

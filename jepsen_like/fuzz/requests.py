@@ -20,8 +20,8 @@ from jepsen_like.fuzz.closed_node import CREDENTIAL, METHODS, ClosedNode, reques
 from jepsen_like.fuzz.mutations import mutate_message, mutate_text
 from jepsen_like.fuzz.runner import Check
 from replication.ports import StatusCode
-from streamlog.broker.page_tokens import encode_token
 from streamlog.cluster.metadata.checks import PARTITIONS_PER_TOPIC_MAX
+from streamlog.serving.page_tokens import encode_token
 
 CALLS: Final = 120
 _FOR_ANYBODY: Final = ("Login", "Check")

@@ -20,10 +20,10 @@ from jepsen_like.fuzz.mutations import mutate_bytes, mutate_text
 from jepsen_like.fuzz.runner import Check
 from replication.ports import StatusCode
 from streamlog.access.ports import Claims, TokenRefused
-from streamlog.broker.page_tokens import decode_token, encode_token
 from streamlog.host.jwt_keys import LEEWAY_MS, JwtVerifier, parse_keys
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
+from streamlog.serving.page_tokens import decode_token, encode_token
 from streamlog.v1.access_service_pb2 import WhoAmIResponse
 
 _ISSUER: Final = "https://issuer.invalid"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from replication.ports import Call
 from streamlog.broker.metadata import MetadataService
 from streamlog.broker.operations import assignments_of
-from streamlog.broker.page_tokens import decode_token, encode_token, page_size
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import admin_service_pb2 as pb
 
 PAGE_SIZE_MAX = 1_000

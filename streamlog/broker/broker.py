@@ -26,29 +26,18 @@ from replication.ports import (
     Worker,
 )
 from replication.transport.tasks import TaskOwner
-from streamlog.broker import watermarks
 from streamlog.broker.access_service import AccessService
 from streamlog.broker.admin import AdminService
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.compression import BatchRecoder
-from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.deduplication import Deduplicator
-from streamlog.broker.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.broker.fetch import FetchService
 from streamlog.broker.groups.group_lag import GroupLagReader
 from streamlog.broker.groups.group_service import GroupService
 from streamlog.broker.groups.group_watch import GroupWatch
 from streamlog.broker.metadata import MetadataService
 from streamlog.broker.metric_history import MetricHistory
-from streamlog.broker.offsets import list_offsets
 from streamlog.broker.operations import OperationsService
-from streamlog.broker.partitions import Partitions
 from streamlog.broker.produce import ProduceService
-from streamlog.broker.racks import Racks
-from streamlog.broker.record_ids import RecordIds
 from streamlog.broker.recovery import RecoveryService
 from streamlog.broker.replicas import ReplicaService
-from streamlog.broker.retention import Retention
 from streamlog.broker.trim import trim_partitions
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.intervals import run_rounds
@@ -57,6 +46,17 @@ from streamlog.groups.groups import Groups
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
+from streamlog.partitions import watermarks
+from streamlog.partitions.compression import BatchRecoder
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.deduplication import Deduplicator
+from streamlog.partitions.offsets import list_offsets
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.racks import Racks
+from streamlog.partitions.record_ids import RecordIds
+from streamlog.partitions.retention import Retention
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1 import access_service_pb2, admin_service_pb2, group_service_pb2, log_service_pb2

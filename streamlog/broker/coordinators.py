@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from replication.errors import ReplicationError
-from streamlog.broker.by_listener import ByListener
-from streamlog.broker.error_mapping import to_streamlog_error
-from streamlog.broker.partition import Partition
-from streamlog.broker.partitions import Partitions
 from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.serving.by_listener import ByListener
+from streamlog.serving.error_mapping import to_streamlog_error
 
 AnswerT = TypeVar("AnswerT")
 

@@ -29,19 +29,19 @@ from dataclasses import dataclass, field
 from replication.errors import ReplicationError
 from replication.ports import ServerStream, Worker
 from replication.types import Offset
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.conversion import Conversions
-from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.duplex import run_duplex
-from streamlog.broker.error_mapping import parse, to_proto
-from streamlog.broker.fetch_pace import FetchPace
-from streamlog.broker.partition import Partition, Run
-from streamlog.broker.partitions import Partitions
-from streamlog.broker.racks import Racks, Redirects
-from streamlog.broker.watermarks import Follower
 from streamlog.cluster.metadata.checks import RACK_CHARACTERS_MAX
 from streamlog.model.batch import FORMAT_VERSION
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.conversion import Conversions
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.fetch_pace import FetchPace
+from streamlog.partitions.partition import Partition, Run
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.racks import Racks, Redirects
+from streamlog.partitions.watermarks import Follower
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.duplex import run_duplex
+from streamlog.serving.error_mapping import parse, to_proto
 from streamlog.v1 import log_service_pb2
 
 PARTITIONS_PER_STREAM_MAX = 10_000

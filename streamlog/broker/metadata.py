@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from replication.group import GroupHost
 from replication.types import METADATA_GROUP
-from streamlog.broker.by_listener import ByListener
-from streamlog.broker.error_mapping import to_proto
-from streamlog.broker.leaders import known_leader
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.state import NodeCondition, Topic
 from streamlog.cluster.view import ClusterView
@@ -14,6 +11,9 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, UNLIMITED, TopicConfig
 from streamlog.model.version import SOFTWARE
+from streamlog.partitions.leaders import known_leader
+from streamlog.serving.by_listener import ByListener
+from streamlog.serving.error_mapping import to_proto
 from streamlog.v1 import admin_service_pb2, log_service_pb2
 
 PROTOCOL_VERSION = 1

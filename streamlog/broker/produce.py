@@ -19,20 +19,20 @@ from dataclasses import dataclass
 
 from replication.errors import ReplicationError
 from replication.ports import Clock, PrincipalKind, ServerStream
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.compression import BatchRecoder
-from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.deduplication import Deduplicator
-from streamlog.broker.error_mapping import parse, to_proto
-from streamlog.broker.partition import Append, Partition
-from streamlog.broker.partitions import Partitions
-from streamlog.broker.record_ids import topic_holder
-from streamlog.broker.results import Results
-from streamlog.broker.timestamps import check_timestamps
 from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import DEDUPLICATE
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
+from streamlog.partitions.compression import BatchRecoder
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.deduplication import Deduplicator
+from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.record_ids import topic_holder
+from streamlog.partitions.timestamps import check_timestamps
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.error_mapping import parse, to_proto
+from streamlog.serving.results import Results
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1 import log_service_pb2
 

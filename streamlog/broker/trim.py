@@ -11,13 +11,13 @@ import logging
 from functools import partial
 
 from replication.types import Offset
-from streamlog.broker.each import answered_by_leader, each_in_order
-from streamlog.broker.error_mapping import to_proto
-from streamlog.broker.partition import Partition
-from streamlog.broker.partitions import Partitions
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import check_not_internal
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.per_partition import answered_by_leader, each_in_order
+from streamlog.serving.error_mapping import to_proto
 from streamlog.v1 import log_service_pb2
 
 Trim = log_service_pb2.PartitionTrim

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from replication.background import report_defect
-from streamlog.broker import error_mapping
 from streamlog.client.errors import ClientDefect, ClientError
 from streamlog.model.errors import INTERNAL, Reason, StreamlogError
+from streamlog.serving import error_mapping
 from streamlog.v1 import error_pb2
 
 

@@ -10,8 +10,6 @@ from google.protobuf.message import Message
 
 from replication.background import report_defect
 from replication.ports import Call, Ports, ServerStream, Service, StreamHandler, UnaryHandler
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.client.connections.cluster_metadata import CallPolicy
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.produce.producer import Producer
@@ -24,6 +22,8 @@ from streamlog.gateway.subscribe import PREFETCH_BYTES, RESPONSE_BYTES, Subscrib
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.v1.record_service_pb2 import PublishRequest
 
 SERVICE_NAME: Final = "streamlog.v1.RecordService"

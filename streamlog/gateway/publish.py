@@ -18,15 +18,15 @@ from functools import partial
 from typing import Final
 
 from replication.ports import Call, ServerStream
-from streamlog.broker import error_mapping
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.results import Results
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.gateway.errors import from_value_error, to_proto
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import limit_within
+from streamlog.serving import error_mapping
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.results import Results
 from streamlog.v1 import error_pb2
 from streamlog.v1.record_service_pb2 import (
     PublishRecord,

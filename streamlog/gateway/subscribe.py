@@ -11,9 +11,6 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from replication.ports import ServerStream
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.duplex import run_duplex
-from streamlog.broker.error_mapping import parse
 from streamlog.client.consume.consumer import Consumer, StoredBatch
 from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
@@ -23,6 +20,9 @@ from streamlog.gateway.responses import Responses
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import new_decompressor
 from streamlog.model.shares import Shares
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.duplex import run_duplex
+from streamlog.serving.error_mapping import parse
 from streamlog.v1.log_service_pb2 import OffsetSpec
 from streamlog.v1.record_service_pb2 import SubscribeRequest
 

@@ -12,8 +12,6 @@ from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
 from replication.ports import Call, CallFailed, Network, Random, UnaryHandler, Worker
 from streamlog.broker.broker import Broker
-from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.racks import Redirects
 from streamlog.cluster.calls import refusal_of
 from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
@@ -22,6 +20,8 @@ from streamlog.kafka.groups.reset_audit import ResetAudit
 from streamlog.kafka.share.state import ShareConsumer
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.racks import Redirects
 from streamlog.queues.queues import Queues
 
 ProtobufT = TypeVar("ProtobufT", bound=Protobuf)

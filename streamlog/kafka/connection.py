@@ -22,9 +22,6 @@ from replication.transport.tasks import TaskOwner, settled
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.access.session import Session
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.error_mapping import to_streamlog_error
-from streamlog.broker.racks import Redirects
 from streamlog.kafka.api import AnyApi, CloseConnection, Request
 from streamlog.kafka.codec import Malformed
 from streamlog.kafka.frames import Frame
@@ -36,6 +33,9 @@ from streamlog.kafka.throttle import Throttle
 from streamlog.model.access.rules import KAFKA_RULES, Callers, Rule, Usage
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.racks import Redirects
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.error_mapping import to_streamlog_error
 
 SERVICE: Final = "Kafka"
 SMALL_BYTES: Final = 64 << 10

@@ -12,7 +12,6 @@ from replication.errors import invariant
 from replication.ports import FramedStream, ServerStream, Service
 from streamlog.access.access import Access
 from streamlog.access.audit import address_of
-from streamlog.broker.budget import ByteBudget
 from streamlog.cluster.intervals import run_rounds
 from streamlog.kafka.admin.apis import apis as admin_apis
 from streamlog.kafka.api import CloseConnection, Parts
@@ -26,6 +25,7 @@ from streamlog.model.access.rules import KAFKA_RULES
 from streamlog.model.errors import StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.address import CLEAR_TEXT
+from streamlog.serving.budget import ByteBudget
 
 METHOD: Final = "Connection"
 ANSWER_BYTES_MAX: Final = 256 << 20

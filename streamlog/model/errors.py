@@ -4,7 +4,7 @@ A reason is a stable name; its status code, whether a retry can help, and whethe
 may have taken effect all the same ("indefinite") are properties of the reason, not of the place
 that raises it. `docs/reference/errors.md` is generated from this table. Streams carry `streamlog.v1.Error`,
 unary calls the same content as google.rpc.Status details; both mappings are in
-`streamlog/broker/error_mapping.py`, and the client's counterpart in `streamlog/client/errors.py`.
+`streamlog/serving/error_mapping.py`, and the client's counterpart in `streamlog/client/errors.py`.
 
 Codes are google.rpc.Code numbers (AIP-193).
 """

@@ -18,7 +18,6 @@ from replication.log import EntryCodec
 from replication.ports import Random
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.transport.tasks import TaskOwner
-from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.cluster.cluster import Cluster
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.coordinators import Coordinators
@@ -27,6 +26,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import QUEUES
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.queue import PRIORITIES
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import NodeLimits
 from streamlog.queues.core.definition import bound_topics, checked, named_topics
 from streamlog.queues.core.state import (
@@ -37,12 +37,12 @@ from streamlog.queues.core.state import (
     change_of,
     key_of,
 )
-from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.queue import Queue
 from streamlog.queues.topics import ends_of, require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
 
 RESTART_S: Final = 0.5

@@ -18,10 +18,10 @@ from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.dead_letter import QUEUE_HEADER, TIMESTAMP_HEADER, dead_letter_headers
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import lacking_on_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import DEAD, SENDING
-from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.owners import lacking
 from streamlog.queues.redrive import as_delivered

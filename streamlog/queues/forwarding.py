@@ -9,17 +9,17 @@ from typing import Final, Generic
 from google.protobuf.message import Message
 
 from replication.ports import Call
-from streamlog.broker.error_mapping import to_call_failed, to_streamlog_error
-from streamlog.broker.partition import Partition
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.cluster_version import QUEUES, version_needed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.state import PartitionId
-from streamlog.queues.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.partitions.partition import Partition
 from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.serving.error_mapping import to_call_failed, to_streamlog_error
 
 TRIES: Final = 100
 RETRY_S: Final = 0.05

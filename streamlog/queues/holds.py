@@ -14,9 +14,10 @@ from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.cluster_version import RETENTION_HOLDS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import QUEUES
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.queues.core.definition import HOLD_RETENTION, bound_topics
-from streamlog.queues.core.state import PartitionId, State, oldest_by_partition
-from streamlog.queues.leader_calls import LeaderCalls
+from streamlog.queues.core.state import State, oldest_by_partition
 from streamlog.queues.owners import lacking
 from streamlog.queues.v1.leader_service_pb2 import Hold, HoldsRequest, HoldsResponse
 

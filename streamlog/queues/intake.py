@@ -16,11 +16,12 @@ from typing import Final
 
 from replication.transport.tasks import TaskOwner
 from streamlog.model.errors import StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_filter import passes
 from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.state import Message, PartitionId, key_of
+from streamlog.queues.core.state import Message, key_of
 from streamlog.queues.logs import Batch, Logs
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 from streamlog.v1.queue_service_pb2 import RecordFilter

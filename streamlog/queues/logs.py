@@ -22,18 +22,19 @@ from replication.ports import Clock, Worker
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset
 from streamlog.broker.broker import Broker
-from streamlog.broker.partition import Partition
 from streamlog.cluster.cluster import Cluster
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_set import (
     decode_payload,
     encode_payload,
     new_compressor,
     new_decompressor,
 )
-from streamlog.queues.core.state import Message, PartitionId
-from streamlog.queues.leader_calls import LeaderCalls, unavailable
+from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.partitions.partition import Partition
+from streamlog.queues.core.state import Message
 from streamlog.queues.v1.leader_service_pb2 import (
     AppendRequest,
     AppendResponse,

@@ -18,8 +18,10 @@ from typing import Final
 from replication.ports import Clock, Random
 from replication.transport.tasks import TaskOwner
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings import queue as limits
 from streamlog.model.shares import Shares
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import Allowance, NodeLimits
 from streamlog.queues.core.definition import (
     altered,
@@ -30,10 +32,9 @@ from streamlog.queues.core.definition import (
 )
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
 from streamlog.queues.core.open_messages import Only
-from streamlog.queues.core.state import READY, PartitionId, QueueState
+from streamlog.queues.core.state import READY, QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
-from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.peek import oldest_messages
 from streamlog.queues.redrive import Redrive, as_delivered

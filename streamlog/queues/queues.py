@@ -9,9 +9,9 @@ from replication.ports import Ports, Service
 from streamlog.broker.broker import Broker
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.queues.coordinator import QueueCoordinators, log_failure
 from streamlog.queues.holds import Holds
-from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
 from streamlog.queues.schedule.service import ScheduleService

@@ -14,10 +14,11 @@ from typing import Final
 from streamlog.model import offset_ranges
 from streamlog.model.dead_letter import PREFIX, Origin, origin_of
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import RESOLVE_LETTERS_MAX
 from streamlog.queues.core.definition import bound_topics, check_range
 from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.state import Message, PartitionId, Resolved
+from streamlog.queues.core.state import Message, Resolved
 from streamlog.queues.intake import message_of, priority_of
 from streamlog.queues.logs import Logs
 from streamlog.v1 import queue_service_pb2 as pb

@@ -16,13 +16,13 @@ from google.protobuf.message import Message
 
 from replication.ports import Call, Service
 from streamlog.access.permit import UserPermit
-from streamlog.broker.error_mapping import parse
-from streamlog.broker.partition import Partition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
 from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partition import Partition
 from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
 from streamlog.queues.core.definition import (
     HOLD_RETENTION,
@@ -34,7 +34,6 @@ from streamlog.queues.core.definition import (
 from streamlog.queues.forwarding import Forwarding, guarded
 from streamlog.queues.holds import holds_in
 from streamlog.queues.label_secrets import may_change, without_passwords
-from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.owners import owner_of
 from streamlog.queues.queue import Queue
 from streamlog.queues.v1.leader_service_pb2 import (
@@ -44,6 +43,7 @@ from streamlog.queues.v1.leader_service_pb2 import (
     Permission,
 )
 from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.serving.error_mapping import parse
 from streamlog.v1 import queue_service_pb2 as pb
 
 SERVICE: Final = "streamlog.v1.QueueService"

@@ -7,17 +7,11 @@ from typing import Final
 
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation
+from streamlog.model.partitioning import PartitionId
 from streamlog.queues.allowance import lacking_on_topics
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.state import (
-    DELAYED,
-    LEASED,
-    READY,
-    Message,
-    PartitionId,
-    oldest_by_partition,
-)
+from streamlog.queues.core.state import DELAYED, LEASED, READY, Message, oldest_by_partition
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
 from streamlog.v1 import queue_service_pb2 as pb

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from streamlog.broker.each import WIDTH_MAX
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.state import PartitionId
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.per_partition import WIDTH_MAX
 from streamlog.queues.logs import Logs
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 

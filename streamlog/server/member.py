@@ -20,7 +20,6 @@ from replication.types import GroupCreation
 from streamlog.access.access import Access
 from streamlog.access.ports import AccessPorts
 from streamlog.broker.broker import Broker, build_broker
-from streamlog.broker.counters import BrokerCounters
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.discovery import Claims
 from streamlog.cluster.metadata_replica import KIND as METADATA_KIND
@@ -31,6 +30,7 @@ from streamlog.groups.groups import Groups
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.counters import BrokerCounters
 from streamlog.queues.queues import Queues
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec

@@ -36,6 +36,8 @@ NODE_PACKAGES = (
     "streamlog/cluster",
     "streamlog/access",
     "streamlog/broker",
+    "streamlog/partitions",
+    "streamlog/serving",
     "streamlog/groups",
     "streamlog/gateway",
     "streamlog/kafka",

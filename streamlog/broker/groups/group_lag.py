@@ -18,14 +18,14 @@ from replication.errors import ReplicationError
 from replication.group import GroupHost
 from replication.ports import CallFailed, Network
 from replication.types import NodeId
-from streamlog.broker.leaders import known_leader
-from streamlog.broker.offsets import list_offsets
-from streamlog.broker.partitions import Partitions
 from streamlog.cluster.calls import PeerChannels
 from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.survey import GroupPosition
 from streamlog.model.errors import StreamlogError
+from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.offsets import list_offsets
+from streamlog.partitions.partitions import Partitions
 from streamlog.v1 import log_service_pb2 as log
 
 QUERIES_AT_ONCE: Final = 100

@@ -12,9 +12,7 @@ from consumer_groups.types import GroupName, PartitionNumber, TopicId, TopicPart
 from replication.errors import ReplicationError
 from replication.group import GroupHost
 from replication.ports import StreamHandler
-from streamlog.broker.by_listener import ByListener
 from streamlog.broker.coordinators import CoordinatorRouting
-from streamlog.broker.counters import BrokerCounters
 from streamlog.broker.groups.group_codec import (
     offsets_of,
     partitions_of,
@@ -24,13 +22,15 @@ from streamlog.broker.groups.group_codec import (
     topic_ids_of,
 )
 from streamlog.broker.groups.membership import MembershipService
-from streamlog.broker.leaders import known_leader
-from streamlog.broker.page_tokens import decode_token, encode_token, page_size
-from streamlog.broker.partitions import Partitions
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.groups.groups import Groups
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.partitions import Partitions
+from streamlog.serving.by_listener import ByListener
+from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1.group_service_mapping import finding_to_proto, group_listing_to_proto
 

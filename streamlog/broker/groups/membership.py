@@ -20,9 +20,6 @@ from consumer_groups.types import Epoch, GroupName, MemberInfo
 from replication.errors import ReplicationError
 from replication.ports import ServerStream
 from streamlog.broker.coordinators import Coordination, CoordinatorRouting
-from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.duplex import run_duplex
-from streamlog.broker.error_mapping import parse, to_call_failed, to_proto
 from streamlog.broker.groups.group_codec import (
     member_info,
     offsets_of,
@@ -34,6 +31,9 @@ from streamlog.groups.held import Held
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.serving.duplex import run_duplex
+from streamlog.serving.error_mapping import parse, to_call_failed, to_proto
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1.error_pb2 import Error
 

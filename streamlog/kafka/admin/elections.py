@@ -14,8 +14,6 @@ from google.protobuf.empty_pb2 import Empty
 
 from streamlog.access.access import Access
 from streamlog.access.permit import UserPermit
-from streamlog.broker.leaders import known_leader
-from streamlog.broker.partition import Partition as Replica
 from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.leadership import RETURNS_CONCURRENT
 from streamlog.cluster.metadata.state import Partition
@@ -31,6 +29,8 @@ from streamlog.kafka.messages.elect_leaders import (
 )
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.partition import Partition as Replica
 from streamlog.v1.admin_service_pb2 import MovePartitionsRequest
 
 PREFERRED, UNCLEAN = 0, 1

@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from streamlog.broker.leaders import known_leader
 from streamlog.cluster.metadata.state import Partition, Topic
 from streamlog.kafka.api import Parts
+from streamlog.partitions.leaders import known_leader
 
 ELECTION_WAIT_MS: Final = 1_000
 """How long a request that only describes topics waits for their elections."""

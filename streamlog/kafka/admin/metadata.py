@@ -11,7 +11,6 @@ from typing import Any, Final
 from replication.ports import Permit
 from replication.types import NodeId
 from streamlog.access.audit import address_of
-from streamlog.broker.leaders import known_leader
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.state import Partition, Topic
 from streamlog.cluster.view import ClusterView
@@ -45,6 +44,7 @@ from streamlog.model.internal_topics import is_internal
 from streamlog.model.kafka_ids import cluster_id_text
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.address import host_of, port_of
+from streamlog.partitions.leaders import known_leader
 from streamlog.v1 import admin_service_pb2 as pb
 
 CREATE_MS: Final = 1_000

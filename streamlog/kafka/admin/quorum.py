@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from replication.types import METADATA_GROUP, NodeId, Replica
-from streamlog.broker.leaders import known_leader
 from streamlog.kafka.admin.metadata import brokers
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages import describe_quorum as quorum
+from streamlog.partitions.leaders import known_leader
 
 METADATA_TOPIC: Final = "__cluster_metadata"
 _EPOCHS: Final = 2**31

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 import google_crc32c
 
 from replication.ports import Worker
-from streamlog.broker.compression import BatchRecoder
 from streamlog.client import compiled
 from streamlog.model.batch import (
     CODEC_GZIP,
@@ -35,6 +34,7 @@ from streamlog.model.kafka_compression import decompress
 from streamlog.model.kafka_records import check_kafka_records
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.compression import BatchRecoder
 from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024

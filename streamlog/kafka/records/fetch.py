@@ -21,8 +21,6 @@ from typing import Final
 from replication.errors import ReplicationError
 from replication.types import Offset
 from streamlog.broker.fetch import MAX_WAIT_MS_MAX, RESPONSE_BYTES_DEFAULT, RESPONSE_BYTES_MAX
-from streamlog.broker.partition import Partition
-from streamlog.broker.watermarks import Follower
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.fetch import (
@@ -38,6 +36,8 @@ from streamlog.kafka.records.leaders import code_for_reader, find_readable_topic
 from streamlog.kafka.topic_ids import topic_of
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.watermarks import Follower
 
 TOPIC_IDS_SINCE: Final = 13
 PARTITIONS_PER_TURN: Final = 256

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from replication.ports import Call
-from streamlog.broker.error_mapping import to_streamlog_error
-from streamlog.broker.partition import Partition
 from streamlog.cluster.metadata.state import Topic
 from streamlog.kafka.api import Parts
 from streamlog.kafka.errors import ErrorCode, code_of
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
+from streamlog.partitions.partition import Partition
+from streamlog.serving.error_mapping import to_streamlog_error
 
 _TOLD_TO_READERS: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,

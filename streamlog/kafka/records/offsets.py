@@ -6,8 +6,6 @@ from itertools import islice
 from typing import Final
 
 from replication.errors import ReplicationError
-from streamlog.broker.each import each_in_order
-from streamlog.broker.partition import Partition
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.messages.list_offsets import (
     ListOffsetsPartition,
@@ -18,6 +16,8 @@ from streamlog.kafka.messages.list_offsets import (
 )
 from streamlog.kafka.records.leaders import code_for_reader, find_leader
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.per_partition import each_in_order
 
 LATEST: Final = -1
 EARLIEST: Final = -2

@@ -15,10 +15,7 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.ports import Call
-from streamlog.broker.error_mapping import to_streamlog_error
-from streamlog.broker.partition import Append
 from streamlog.broker.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
-from streamlog.broker.timestamps import check_timestamps
 from streamlog.kafka.api import CloseConnection, Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of, no_transactions
 from streamlog.kafka.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
@@ -35,6 +32,9 @@ from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.partition import Append
+from streamlog.partitions.timestamps import check_timestamps
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 
 NO_TIMESTAMP: Final = -1

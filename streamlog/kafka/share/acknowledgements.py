@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.kafka.admin.entries import grouped
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of
 from streamlog.kafka.share.state import CLOSE, Partition, Session
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
 
 GAP, ACCEPT, RELEASE, REJECT = range(4)

@@ -22,9 +22,9 @@ from streamlog.kafka.share.heartbeat import LABEL
 from streamlog.kafka.topic_ids import NO_UUID, uuid_of
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.queues.coordinator import unknown_queue
 from streamlog.queues.core.definition import bound_topics, check_queue_name
-from streamlog.queues.core.state import PartitionId
 from streamlog.v1 import queue_service_pb2 as pb
 
 SHARE: Final = "share"

@@ -17,7 +17,6 @@ from weakref import WeakKeyDictionary
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
-from streamlog.broker.partition import Partition
 from streamlog.kafka.api import Parts
 from streamlog.kafka.codec import decode, encode
 from streamlog.kafka.messages.share_group_describe import (
@@ -27,8 +26,9 @@ from streamlog.kafka.messages.share_group_describe import (
 )
 from streamlog.kafka.share.state import LEAVE
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.partition import Partition
 from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
-from streamlog.queues.core.state import PartitionId
 from streamlog.queues.forwarding import Forwarding
 from streamlog.queues.queue import Queue
 from streamlog.queues.v1.queues_pb2 import QueueChange

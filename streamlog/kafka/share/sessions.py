@@ -12,7 +12,6 @@ from itertools import islice
 from typing import Any, Final
 
 from streamlog.access.permit import UserPermit
-from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.kafka.admin.entries import grouped, invalid
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode
@@ -24,6 +23,7 @@ from streamlog.kafka.topic_ids import topic_of, uuid_of
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
 from streamlog.queues.core.definition import check_queue_name, check_range
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
 
 PARTITIONS_MAX: Final = 10_000

@@ -23,6 +23,7 @@ from copy import deepcopy
 from math import inf
 from typing import Final, NamedTuple
 
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
 from streamlog.queues.core.open_messages import Only, OpenMessages
 from streamlog.queues.core.state import (
@@ -33,7 +34,6 @@ from streamlog.queues.core.state import (
     SENDING,
     Delivery,
     Message,
-    PartitionId,
     QueueState,
     Resolved,
     add_definition,

@@ -14,16 +14,9 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import QueueConfig
-from streamlog.queues.core.state import (
-    DEAD,
-    LEASED,
-    READY,
-    Delivery,
-    Message,
-    PartitionId,
-    QueueState,
-)
+from streamlog.queues.core.state import DEAD, LEASED, READY, Delivery, Message, QueueState
 
 NEW: Final = Delivery()
 READ_AHEAD: Final = 2_000

@@ -16,6 +16,7 @@ from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
 from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead, QueuesSnapshot
 from streamlog.v1.queue_service_pb2 import QueueDefinition
@@ -29,9 +30,6 @@ DELAYED: Final = 2
 DEAD: Final = 3
 SENDING: Final = 4
 """Dead, and in the batch that the outbox names."""
-
-PartitionId = tuple[int, int]
-"""A topic's id and a number."""
 
 
 def key_of(partition: PartitionId) -> str:

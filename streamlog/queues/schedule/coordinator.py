@@ -18,8 +18,8 @@ from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.model.internal_topics import SCHEDULES
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.coordinator import log_failure
-from streamlog.queues.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule.sender import Sender
 from streamlog.queues.schedule.state import Command, ScheduleMachine, State

@@ -11,15 +11,15 @@ from math import inf
 from typing import Final
 
 from replication.background import is_defect
-from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.leader_calls import unavailable
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.state import Command, Schedule, State
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.queues.v1.schedules_pb2 import ScheduleRound
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.record_pb2 import Record
 
 RETRY_S: Final = 0.1

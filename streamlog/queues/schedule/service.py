@@ -12,16 +12,15 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from replication.ports import Call, Service
-from streamlog.broker.error_mapping import parse
-from streamlog.broker.partition import Partition
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_set import HEADERS_MAX
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partition import Partition
 from streamlog.queues.forwarding import Forwarding, guarded
-from streamlog.queues.leader_calls import LeaderCalls
 from streamlog.queues.owners import owner_of
 from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinator, ScheduleCoordinators
@@ -29,6 +28,7 @@ from streamlog.queues.schedule.state import EMPTY, PENDING
 from streamlog.queues.topics import require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.schedules_pb2 import ScheduleEntry
+from streamlog.serving.error_mapping import parse
 from streamlog.v1 import schedule_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from streamlog.broker.counters import BrokerCounters
 from streamlog.model.histogram import Histogram
+from streamlog.partitions.counters import BrokerCounters
 from streamlog.server.calls import CallCounters
 from streamlog.server.metrics.measured_disk import DiskCounters
 

@@ -10,7 +10,6 @@ import heapq
 
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
-from streamlog.broker.counters import BrokerCounters
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.rules import Usage
@@ -19,6 +18,7 @@ from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import UNLIMITED
 from streamlog.model.version import VERSION
+from streamlog.partitions.counters import BrokerCounters
 from streamlog.server.calls import CallCounters
 from streamlog.server.member import Member
 from streamlog.server.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN

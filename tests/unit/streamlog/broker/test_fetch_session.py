@@ -24,15 +24,15 @@ from replication.types import (
     ReplicaId,
 )
 from streamlog.broker import fetch
-from streamlog.broker.budget import ByteBudget
-from streamlog.broker.by_listener import ByListener
-from streamlog.broker.counters import BrokerCounters
-from streamlog.broker.error_mapping import to_streamlog_error
 from streamlog.broker.fetch import FetchService
-from streamlog.broker.partition import Partition, Run
-from streamlog.broker.partitions import Partitions
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
+from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.partition import Partition, Run
+from streamlog.partitions.partitions import Partitions
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.by_listener import ByListener
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.v1.log_service_pb2 import FetchPartition, FetchRequest, FetchResponse
 from tests.fakes.calls import CALL
@@ -229,7 +229,7 @@ async def test_partitions_that_need_the_disk_no_more_pass_their_turn_on() -> Non
 async def test_a_reader_of_history_gives_way_to_appends(appended, batches, monkeypatch) -> None:
     """Its responses are small then, but larger than what is appended between two of them; and
     `min_bytes` does not make it wait for what is there."""
-    monkeypatch.setattr("streamlog.broker.fetch_pace.QUIET_AFTER_S", 3_600)
+    monkeypatch.setattr("streamlog.partitions.fetch_pace.QUIET_AFTER_S", 3_600)
     leader = Leader(1)
     for _ in range(30):
         leader.append(0, os.urandom(100_000))

@@ -21,12 +21,12 @@ from replication.ports import Clock
 from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
 from streamlog.broker.coordinators import CoordinatorRouting
-from streamlog.broker.partitions import Partitions
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.partitions import Partitions
 from streamlog.storage.entry_codec import BatchEntryCodec
 from tests.fakes.node_world import NodeWorld
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from consumer_groups.limits import METADATA_BYTES_MAX
-from streamlog.broker.page_tokens import encode_token
+from streamlog.serving.page_tokens import encode_token
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1 import log_service_pb2 as log

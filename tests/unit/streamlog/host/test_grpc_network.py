@@ -34,13 +34,13 @@ from replication.ports import (
     Service,
     StatusCode,
 )
-from streamlog.broker.error_mapping import to_call_failed
 from streamlog.client.connections import grpc_transport
 from streamlog.host import peer_client, peer_server
 from streamlog.host.network import NodeNetwork
 from streamlog.host.peer_endpoints import ENDPOINT, SERVICE
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.serving.error_mapping import to_call_failed
 from tests.fakes.grpc_channel import GrpcChannel
 from tests.fakes.node_certificates import shared_config
 

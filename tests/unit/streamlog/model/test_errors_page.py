@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.broker.error_mapping import to_proto
 from streamlog.client.errors import from_wire
 from streamlog.model.error_documentation import CODE_NAMES, render
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.serving.error_mapping import to_proto
 
 ROOT = Path(__file__).parents[4]
 PAGE = ROOT / "docs" / "reference" / "errors.md"

@@ -8,8 +8,8 @@ import pytest
 
 from replication.errors import LogCorrupt
 from replication.types import GroupId, Offset
-from streamlog.broker.partition import Partition
 from streamlog.client import DataCorrupt
+from streamlog.partitions.partition import Partition
 from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
 
 

@@ -10,8 +10,6 @@ import pytest
 import zstandard
 
 from replication.ports import Worker
-from streamlog.broker import conversion
-from streamlog.broker.conversion import Conversions, convert
 from streamlog.client import compiled
 from streamlog.client.consume.decoding import decode_records
 from streamlog.kafka.records.batches import draft_of, kafka_header, validated
@@ -20,6 +18,8 @@ from streamlog.model import kafka_compression
 from streamlog.model.errors import StreamlogError
 from streamlog.model.record_set import new_decompressor
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions import conversion
+from streamlog.partitions.conversion import Conversions, convert
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import BatchSet
 from streamlog.v1.record_pb2 import Record, RecordSet

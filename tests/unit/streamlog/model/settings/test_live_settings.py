@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from streamlog.broker.budget import ByteBudget
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
+from streamlog.serving.budget import ByteBudget
 
 CONFIG = NodeConfig(bind="127.0.0.1:7000", default_replication_factor=3)
 

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from streamlog.broker.compression import BatchRecoder
 from streamlog.model.batch import (
     CODEC_NONE,
     CODEC_SHIFT,
@@ -23,6 +22,7 @@ from streamlog.model.record_set import (
     new_decompressor,
 )
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.compression import BatchRecoder
 
 VALUES = [b"value %d of a batch that compresses well" % (n % 7) for n in range(500)]
 

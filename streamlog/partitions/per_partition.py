@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol, TypeVar
 
 from replication.errors import ReplicationError
-from streamlog.broker.error_mapping import to_proto
-from streamlog.broker.partition import Partition
-from streamlog.broker.partitions import Partitions
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.error_pb2 import Error
 
 QUESTIONS_MAX: Final = 10_000

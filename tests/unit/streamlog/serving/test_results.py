@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from replication.ports import ANONYMOUS, Call, CallFailed, StatusCode
-from streamlog.broker.results import Results
+from streamlog.serving.results import Results
 from streamlog.v1.record_service_pb2 import PublishResponse, PublishResult
 
 
@@ -58,7 +58,7 @@ async def test_a_write_that_fails_ends_the_call():
 
 
 async def test_a_client_that_takes_no_results_is_not_read(monkeypatch):
-    monkeypatch.setattr("streamlog.broker.results.WAITING_MAX", 10)
+    monkeypatch.setattr("streamlog.serving.results.WAITING_MAX", 10)
     takes, requests = asyncio.Event(), iter(range(100))
 
     class Deaf(Stream):

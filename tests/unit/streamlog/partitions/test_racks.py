@@ -9,9 +9,6 @@ from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import LogCorrupt
-from streamlog.broker import watermarks
-from streamlog.broker.partition import Partition
-from streamlog.broker.racks import KEEP_S
 from streamlog.client import (
     ClientError,
     Consumer,
@@ -24,6 +21,9 @@ from streamlog.client.consume.fetch_stream import FetchStream
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.model.cluster_version import KAFKA
+from streamlog.partitions import watermarks
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.racks import KEEP_S
 from tests.fakes.closed_world import acl
 from tests.fakes.kafka_batches import read_batches
 from tests.fakes.kafka_world import ClosedKafkaWorld
@@ -258,7 +258,7 @@ def test_a_reader_that_comes_back_is_kept_by_the_leader(world, monkeypatch):
         redirected += [turn] * (world.fetch(1).preferred_read_replica == 2)
         world.run(KEEP_S / 6)
     assert redirected == [0, 2, 9]
-    monkeypatch.setattr("streamlog.broker.racks.BACK_SOON_S", 1)
+    monkeypatch.setattr("streamlog.partitions.racks.BACK_SOON_S", 1)
     assert world.fetch(1).preferred_read_replica == 2
 
 

@@ -9,11 +9,11 @@ from jepsen_like.sim.clients.client_adapter import SimConnector
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import LogCorrupt
 from replication.types import GroupId
-from streamlog.broker import record_ids
 from streamlog.client import ClientError, Producer
 from streamlog.client.transport import Environment
 from streamlog.model import batch as format_
 from streamlog.model.record_set import decode_payload, new_decompressor
+from streamlog.partitions import record_ids
 from streamlog.v1.record_pb2 import RecordSet
 from tests.fakes.closed_world import ClosedWorld
 from tests.fakes.node_world import NodeWorld

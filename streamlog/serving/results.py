@@ -15,8 +15,8 @@ from google.protobuf.message import Message
 from replication.ports import ServerStream
 from replication.transport.tasks import end
 from replication.wakeup import Wakeup
-from streamlog.broker.error_mapping import to_call_failed
 from streamlog.model.errors import StreamlogError
+from streamlog.serving.error_mapping import to_call_failed
 
 WAITING_MAX: Final = 100_000
 """With so many results that the client has not taken, no further request of it is read."""

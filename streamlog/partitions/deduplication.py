@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from streamlog.broker.partition import Append, Partition
-from streamlog.broker.record_ids import RecordIds, StoredIds, ids_of
 from streamlog.model import batch as format_
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
@@ -20,6 +18,8 @@ from streamlog.model.record_set import (
     new_decompressor,
 )
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.record_ids import RecordIds, StoredIds, ids_of
 from streamlog.storage.segments.log_state import Fresh
 from streamlog.storage.validation import check_size, invalid
 from streamlog.v1.record_pb2 import Record, RecordSet

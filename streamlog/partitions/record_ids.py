@@ -25,13 +25,13 @@ from replication.errors import LogCorrupt, ReplicationError
 from replication.ports import Worker
 from replication.transport.tasks import TaskOwner
 from replication.types import Offset, Term
-from streamlog.broker.error_mapping import to_streamlog_error
-from streamlog.broker.partition import Partition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MAX, iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import decode_payload, new_decompressor
 from streamlog.model.shares import Shares, ceiling
+from streamlog.partitions.partition import Partition
+from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.record_pb2 import RecordSet
 
 PARTITION_IDS_MAX: Final = 500_000

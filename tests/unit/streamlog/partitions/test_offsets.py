@@ -19,14 +19,14 @@ from replication.types import (
     ReplicaId,
     Term,
 )
-from streamlog.broker.offsets import list_offsets
-from streamlog.broker.partitions import Partitions
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.records import CreateTopic, RegisterNode
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason
 from streamlog.model.settings.node import NodeConfig
+from streamlog.partitions.offsets import list_offsets
+from streamlog.partitions.partitions import Partitions
 from streamlog.v1 import log_service_pb2
 from tests.fakes.memory_group import MemoryGroup
 from tests.fakes.memory_log import MemoryLog

@@ -16,12 +16,12 @@ from replication.group import GroupHost
 from replication.ports import Network
 from replication.transport.tasks import TaskOwner
 from replication.types import NodeId, Replica
-from streamlog.broker.partition import Partition
-from streamlog.broker.watermarks import LAG_S_MAX, Follower, WatermarkStream
 from streamlog.cluster.metadata.state import Node, NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.cluster_version import KAFKA
 from streamlog.model.settings.address import CLIENTS
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.watermarks import LAG_S_MAX, Follower, WatermarkStream
 
 BACK_SOON_S: Final = 120.0
 """Longer than clients wait for a silent node, shorter than Kafka's stay at a follower."""

@@ -11,7 +11,7 @@ import pytest
 from replication.group import GroupHost, KnownLeader
 from replication.raft.effects import Role
 from replication.types import GroupId, NodeId, Term
-from streamlog.broker.leaders import known_leader
+from streamlog.partitions.leaders import known_leader
 
 HERE, ELSEWHERE, DEAD, GROUP = NodeId(1), NodeId(2), NodeId(3), GroupId(7)
 

@@ -20,8 +20,8 @@ from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.raft.effects import Role
 from replication.types import Offset
-from streamlog.broker.partition import PartitionLog
 from streamlog.cluster.view import ClusterView
+from streamlog.partitions.partition import PartitionLog
 from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
 
 GROUPS_AT_ONCE: Final = 100

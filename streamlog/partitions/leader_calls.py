@@ -17,16 +17,16 @@ from replication.group import GroupHost
 from replication.ports import CallFailed, Channel, ClientStream, Network, ServerStream, Service
 from replication.transport.tasks import TaskOwner
 from replication.types import NodeId
-from streamlog.broker.duplex import run_duplex
-from streamlog.broker.error_mapping import parse, to_proto, to_streamlog_error
-from streamlog.broker.leaders import known_leader
-from streamlog.broker.partition import Partition
-from streamlog.broker.partitions import Partitions
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.state import PartitionId
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
 from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
 from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.serving.duplex import run_duplex
+from streamlog.serving.error_mapping import parse, to_proto, to_streamlog_error
 
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
 CALLS_MAX: Final = 200_000

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from streamlog.broker.budget import ByteBudget
+from streamlog.serving.budget import ByteBudget
 
 
 async def test_waiters_get_their_turn_in_order() -> None:

@@ -18,11 +18,11 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.ports import CallFailed, Channel, ClientStream, ServerStream
-from streamlog.broker.partition import Partition
-from streamlog.broker.partitions import Partitions
 from streamlog.cluster.calls import decoded
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.model.errors import StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
 
 SERVICE: Final = "streamlog.cluster.v1.WatermarkService"
 INTERVAL_S: Final = 0.5

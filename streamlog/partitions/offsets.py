@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 
 from replication.types import Offset
-from streamlog.broker.each import answered_by_leader, each_in_order
-from streamlog.broker.partition import Partition
-from streamlog.broker.partitions import Partitions
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.per_partition import answered_by_leader, each_in_order
 from streamlog.v1 import log_service_pb2
 
 Query = log_service_pb2.OffsetQuery

@@ -5,12 +5,12 @@ from __future__ import annotations
 from replication.errors import NotLeader
 from replication.group import GroupHost
 from replication.raft.effects import Role
-from streamlog.broker.by_listener import ByListener
-from streamlog.broker.error_mapping import to_streamlog_error
-from streamlog.broker.leaders import known_leader
-from streamlog.broker.partition import Partition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.partition import Partition
+from streamlog.serving.by_listener import ByListener
+from streamlog.serving.error_mapping import to_streamlog_error
 
 
 class Partitions(ByListener):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from streamlog.broker.timestamps import check_timestamps
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.timestamps import check_timestamps
 
 NOW_MS = 1_767_225_600_000
 LIMITS = TopicConfig(message_timestamp_before_max_ms=1_000, message_timestamp_after_max_ms=500)

@@ -29,9 +29,6 @@ from replication.transport.tasks import TaskOwner
 from streamlog.broker.access_service import AccessService
 from streamlog.broker.admin import AdminService
 from streamlog.broker.fetch import FetchService
-from streamlog.broker.groups.group_lag import GroupLagReader
-from streamlog.broker.groups.group_service import GroupService
-from streamlog.broker.groups.group_watch import GroupWatch
 from streamlog.broker.metadata import MetadataService
 from streamlog.broker.metric_history import MetricHistory
 from streamlog.broker.operations import OperationsService
@@ -43,6 +40,9 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.problems import NodeProblems
 from streamlog.groups.groups import Groups
+from streamlog.groups.lag import GroupLagReader
+from streamlog.groups.service import GroupService
+from streamlog.groups.watch import GroupWatch
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig

@@ -9,6 +9,6 @@ Consumer groups are the first of them (`streamlog.groups`): a group is a key of 
 | `coordinators` | all coordinators of a topic that a node has |
 
 A new kind brings a pure state machine (`replication.runtime.machine.StateMachine`), a subclass of
-`Coordinator` with its commands, and one of `Coordinators` that makes them; `streamlog.broker.coordinators`
+`Coordinator` with its commands, and one of `Coordinators` that makes them; `streamlog.coordinators.routing`
 brings calls to the node that leads.
 """

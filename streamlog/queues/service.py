@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from replication.ports import Call, Service
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.forwarding import Forwarding, guarded
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
 from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
@@ -31,7 +32,6 @@ from streamlog.queues.core.definition import (
     checked,
     permissions_of,
 )
-from streamlog.queues.forwarding import Forwarding, guarded
 from streamlog.queues.holds import holds_in
 from streamlog.queues.label_secrets import may_change, without_passwords
 from streamlog.queues.owners import owner_of

@@ -35,9 +35,9 @@ from consumer_groups.types import (
 )
 from replication.ports import Permit
 from streamlog.access.audit import address_of
-from streamlog.broker.groups.group_codec import heartbeat_interval_ms
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.groups.catalogs import same_topics
+from streamlog.groups.codec import heartbeat_interval_ms
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of

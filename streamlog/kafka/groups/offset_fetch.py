@@ -9,7 +9,7 @@ from typing import Any
 
 from consumer_groups.coordinator.state import Group
 from consumer_groups.types import GroupName, TopicPartition
-from streamlog.broker.groups.group_codec import to_partitions
+from streamlog.groups.codec import to_partitions
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of
 from streamlog.kafka.groups.offsets import find_partitions

@@ -15,8 +15,8 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from replication.ports import Call
-from streamlog.broker.groups.group_codec import to_partitions
 from streamlog.groups import classic
+from streamlog.groups.codec import to_partitions
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of

@@ -17,6 +17,7 @@ from weakref import WeakKeyDictionary
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
+from streamlog.coordinators.forwarding import Forwarding
 from streamlog.kafka.api import Parts
 from streamlog.kafka.codec import decode, encode
 from streamlog.kafka.messages.share_group_describe import (
@@ -29,7 +30,6 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.partition import Partition
 from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
-from streamlog.queues.forwarding import Forwarding
 from streamlog.queues.queue import Queue
 from streamlog.queues.v1.queues_pb2 import QueueChange
 

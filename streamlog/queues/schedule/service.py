@@ -14,13 +14,13 @@ from google.protobuf.message import Message
 from replication.ports import Call, Service
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.forwarding import Forwarding, guarded
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_set import HEADERS_MAX
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
-from streamlog.queues.forwarding import Forwarding, guarded
 from streamlog.queues.owners import owner_of
 from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinator, ScheduleCoordinators

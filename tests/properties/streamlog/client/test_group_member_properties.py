@@ -40,8 +40,8 @@ from consumer_groups.types import (
     TopicPartition,
     TopicView,
 )
-from streamlog.broker.groups.group_codec import to_assignment
 from streamlog.client.groups.member import Change, Hold, Member
+from streamlog.groups.codec import to_assignment
 from streamlog.v1 import group_service_pb2 as pb
 
 GROUP: Final = GroupName("g")

@@ -5,7 +5,7 @@ import pytest
 from consumer_groups import limits
 from consumer_groups.coordinator import classic_checks, codec, draft, offsets
 from replication.ports import CallFailed
-from streamlog.broker.groups import membership
+from streamlog.groups import membership
 from streamlog.kafka.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from streamlog.kafka.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from streamlog.kafka.messages.offset_commit import (

@@ -20,10 +20,10 @@ from replication.log import EntryCodec
 from replication.ports import Clock
 from replication.runtime.machine import Decision, StateMachine
 from replication.types import Offset
-from streamlog.broker.coordinators import CoordinatorRouting
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.partitions import Partitions

@@ -11,7 +11,6 @@ import pytest
 
 from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
-from streamlog.broker.groups import group_codec
 from streamlog.client import (
     Admin,
     CallPolicy,
@@ -24,6 +23,7 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.client.transport import Environment
+from streamlog.groups import codec as group_codec
 from streamlog.v1 import group_service_pb2 as pb
 from tests.fakes.group_world import GROUP, GroupWorld, new_group_world
 

@@ -16,11 +16,11 @@ from typing import Final
 from consumer_groups.coordinator.queries import GroupPhase
 from consumer_groups.types import GroupName, TopicPartition
 from replication.ports import Clock
-from streamlog.broker.groups.group_alarms import GroupAlarms
-from streamlog.broker.groups.group_lag import GroupLagReader, Place, Unread
 from streamlog.cluster.view import ClusterView
+from streamlog.groups.alarms import GroupAlarms
 from streamlog.groups.counters import GroupCounters
 from streamlog.groups.groups import Groups
+from streamlog.groups.lag import GroupLagReader, Place, Unread
 from streamlog.groups.survey import GroupSurvey, take_group_survey
 
 GROUPS_SHOWN_MAX: Final = 500

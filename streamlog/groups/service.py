@@ -12,8 +12,9 @@ from consumer_groups.types import GroupName, PartitionNumber, TopicId, TopicPart
 from replication.errors import ReplicationError
 from replication.group import GroupHost
 from replication.ports import StreamHandler
-from streamlog.broker.coordinators import CoordinatorRouting
-from streamlog.broker.groups.group_codec import (
+from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.routing import CoordinatorRouting
+from streamlog.groups.codec import (
     offsets_of,
     partitions_of,
     to_description,
@@ -21,10 +22,9 @@ from streamlog.broker.groups.group_codec import (
     to_partitions,
     topic_ids_of,
 )
-from streamlog.broker.groups.membership import MembershipService
-from streamlog.cluster.view import ClusterView
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.groups.groups import Groups
+from streamlog.groups.membership import MembershipService
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.counters import BrokerCounters
 from streamlog.partitions.leaders import known_leader

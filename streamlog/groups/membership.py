@@ -19,8 +19,8 @@ from consumer_groups.errors import GroupError
 from consumer_groups.types import Epoch, GroupName, MemberInfo
 from replication.errors import ReplicationError
 from replication.ports import ServerStream
-from streamlog.broker.coordinators import Coordination, CoordinatorRouting
-from streamlog.broker.groups.group_codec import (
+from streamlog.coordinators.routing import Coordination, CoordinatorRouting
+from streamlog.groups.codec import (
     member_info,
     offsets_of,
     partitions_of,

@@ -10,11 +10,12 @@ import pytest
 from consumer_groups.coordinator.queries import GroupPhase
 from consumer_groups.types import CommittedOffset, GroupName, MemberId, PartitionNumber, TopicId
 from consumer_groups.types import TopicPartition as Pair
-from streamlog.broker.groups import group_alarms, group_watch
-from streamlog.broker.groups.group_alarms import GroupAlarms
-from streamlog.broker.groups.group_lag import Unread
-from streamlog.broker.groups.group_watch import report_of
+from streamlog.groups import alarms as group_alarms
+from streamlog.groups import watch as group_watch
+from streamlog.groups.alarms import GroupAlarms
+from streamlog.groups.lag import Unread
 from streamlog.groups.survey import GroupPosition, GroupSurvey
+from streamlog.groups.watch import report_of
 
 WALL_MS = 1_000_000
 

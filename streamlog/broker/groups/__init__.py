@@ -1,1 +1,0 @@
-"""Consumer groups for clients: GroupService, the members' streams, and what is watched."""

@@ -24,11 +24,11 @@ from streamlog.client import compiled
 from streamlog.client.consume.columns import decode_columns
 from streamlog.client.consume.decoding import codec_of, decode_records, stored_records
 from streamlog.client.errors import DataCorrupt
-from streamlog.gateway.record_runs import RecordRuns
 from streamlog.model import batch as layout
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import new_compressor, new_decompressor
+from streamlog.protocols.native.records.record_runs import RecordRuns
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import CONTROL_TYPE_MEMBERSHIP, BatchSet, ControlRecord, RecordBatch

@@ -11,7 +11,6 @@ from google.protobuf.message import Message as Protobuf
 from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
 from replication.ports import Call, CallFailed, Network, Random, UnaryHandler, Worker
-from streamlog.broker.broker import Broker
 from streamlog.cluster.calls import refusal_of
 from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
@@ -22,6 +21,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.counters import BrokerCounters
 from streamlog.partitions.racks import Redirects
+from streamlog.protocols.native.broker import Broker
 from streamlog.queues.queues import Queues
 
 ProtobufT = TypeVar("ProtobufT", bound=Protobuf)

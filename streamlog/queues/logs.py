@@ -21,7 +21,6 @@ from replication.errors import OffsetOutOfRange
 from replication.ports import Clock, Worker
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset
-from streamlog.broker.broker import Broker
 from streamlog.cluster.cluster import Cluster
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason
@@ -34,6 +33,7 @@ from streamlog.model.record_set import (
 )
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.partitions.partition import Partition
+from streamlog.protocols.native.broker import Broker
 from streamlog.queues.core.state import Message
 from streamlog.queues.v1.leader_service_pb2 import (
     AppendRequest,

@@ -6,10 +6,10 @@ from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
 from replication.log import EntryCodec
 from replication.ports import Ports, Service
-from streamlog.broker.broker import Broker
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.protocols.native.broker import Broker
 from streamlog.queues.coordinator import QueueCoordinators, log_failure
 from streamlog.queues.holds import Holds
 from streamlog.queues.logs import Logs

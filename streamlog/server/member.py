@@ -19,18 +19,18 @@ from replication.transport.identity import NodeIdentity as TransportIdentity
 from replication.types import GroupCreation
 from streamlog.access.access import Access
 from streamlog.access.ports import AccessPorts
-from streamlog.broker.broker import Broker, build_broker
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.discovery import Claims
 from streamlog.cluster.metadata_replica import KIND as METADATA_KIND
 from streamlog.cluster.problems import NodeProblems, report_clock
 from streamlog.cluster.view import ClusterView
-from streamlog.gateway.gateway import Gateway
 from streamlog.groups.groups import Groups
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.counters import BrokerCounters
+from streamlog.protocols.native.broker import Broker, build_broker
+from streamlog.protocols.native.records.gateway import Gateway
 from streamlog.queues.queues import Queues
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec

@@ -11,7 +11,7 @@ from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.network import SimChannel, SimNetwork
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.transport import ClientStream, Environment
-from streamlog.gateway.connector import RemoteChannel
+from streamlog.protocols.native.records.connector import RemoteChannel
 
 
 class _Authorized:

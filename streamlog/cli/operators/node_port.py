@@ -10,11 +10,11 @@ from pathlib import Path
 
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.client.transport import Channel
-from streamlog.gateway.connector import RemoteChannel
 from streamlog.host.network import NodeNetwork
 from streamlog.host.tls import load_peer_tls
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
+from streamlog.protocols.native.records.connector import RemoteChannel
 
 
 class NodePortConnector:

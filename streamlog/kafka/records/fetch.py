@@ -20,7 +20,6 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.types import Offset
-from streamlog.broker.fetch import MAX_WAIT_MS_MAX, RESPONSE_BYTES_DEFAULT, RESPONSE_BYTES_MAX
 from streamlog.kafka.api import Parts, Request
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.fetch import (
@@ -38,6 +37,11 @@ from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.watermarks import Follower
+from streamlog.protocols.native.fetch import (
+    MAX_WAIT_MS_MAX,
+    RESPONSE_BYTES_DEFAULT,
+    RESPONSE_BYTES_MAX,
+)
 
 TOPIC_IDS_SINCE: Final = 13
 PARTITIONS_PER_TURN: Final = 256

@@ -15,7 +15,6 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.ports import Call
-from streamlog.broker.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
 from streamlog.kafka.api import CloseConnection, Parts, Request
 from streamlog.kafka.errors import ErrorCode, code_of, no_transactions
 from streamlog.kafka.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
@@ -34,6 +33,7 @@ from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.partition import Append
 from streamlog.partitions.timestamps import check_timestamps
+from streamlog.protocols.native.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 

@@ -11,7 +11,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from streamlog.broker.fetch import RESPONSE_BYTES_MAX
 from streamlog.kafka.api import CloseConnection, Parts, Request
 from streamlog.kafka.errors import ErrorCode
 from streamlog.kafka.messages.fetch import FetchRequest, FetchResponse
@@ -27,6 +26,7 @@ from streamlog.kafka.records.message_sets import batch_of, messages_of
 from streamlog.kafka.topic_ids import topic_of
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.record_set import MalformedPayload
+from streamlog.protocols.native.fetch import RESPONSE_BYTES_MAX
 
 PRODUCE_BATCHES_SINCE: Final = 3
 PRODUCE_TOPIC_IDS_SINCE: Final = 13

@@ -10,9 +10,7 @@ import pytest
 from google.protobuf.descriptor import Descriptor, FileDescriptor
 
 from contract import vectors
-from streamlog.broker import admin, fetch, metadata, produce
 from streamlog.client.connections import grpc_transport
-from streamlog.gateway import publish, responses
 from streamlog.host import grpc_options
 from streamlog.model import batch as batch_format
 from streamlog.model import record_set
@@ -21,6 +19,8 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, TOPIC_SETTINGS, TopicConfig
 from streamlog.partitions import partition
 from streamlog.partitions import per_partition as each
+from streamlog.protocols.native import admin, fetch, metadata, produce
+from streamlog.protocols.native.records import publish, responses
 from streamlog.storage.segments import log_state
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1 import (

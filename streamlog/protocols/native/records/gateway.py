@@ -16,12 +16,16 @@ from streamlog.client.produce.producer import Producer
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Environment
 from streamlog.cluster.view import ClusterView
-from streamlog.gateway.connector import NodeConnector
-from streamlog.gateway.publish import PublishService
-from streamlog.gateway.subscribe import PREFETCH_BYTES, RESPONSE_BYTES, SubscribeService
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
+from streamlog.protocols.native.records.connector import NodeConnector
+from streamlog.protocols.native.records.publish import PublishService
+from streamlog.protocols.native.records.subscribe import (
+    PREFETCH_BYTES,
+    RESPONSE_BYTES,
+    SubscribeService,
+)
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.v1.record_service_pb2 import PublishRequest

@@ -8,11 +8,11 @@ from typing import Final
 import pytest
 
 from streamlog.client.consume.consumer import StoredBatch
-from streamlog.gateway import responses
-from streamlog.gateway.responses import RECORDS_BYTES, Responses
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import StreamlogError
 from streamlog.model.record_set import draft_of_values, new_compressor, new_decompressor
+from streamlog.protocols.native.records import responses
+from streamlog.protocols.native.records.responses import RECORDS_BYTES, Responses
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.batch_pb2 import BatchSet, RecordBatch
 from streamlog.v1.record_service_pb2 import SubscribeResponse

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from replication.group import GroupHost
 from replication.raft.effects import Role
 from replication.types import NodeId, Offset
-from streamlog.broker.metadata import MetadataService
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.moves import ASSIGNMENTS_MAX
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import NodeCondition, Partition
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leaders import known_leader
+from streamlog.protocols.native.metadata import MetadataService
 from streamlog.v1 import admin_service_pb2 as pb
 
 REBALANCE_MOVES = 100

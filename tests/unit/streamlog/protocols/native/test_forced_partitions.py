@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from replication.types import GroupId, NodeId
-from streamlog.broker.recovery import RecoveryService
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.native.recovery import RecoveryService
 from streamlog.v1 import admin_service_pb2 as pb
 from tests.fakes.multiraft_cluster import Cluster
 

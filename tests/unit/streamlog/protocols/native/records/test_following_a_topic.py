@@ -8,8 +8,8 @@ from typing import Any, cast
 
 from replication.types import Offset
 from streamlog.cluster.view import ClusterView
-from streamlog.gateway.subscribe import _Subscription
 from streamlog.model.settings.node import NodeConfig
+from streamlog.protocols.native.records.subscribe import _Subscription
 from streamlog.v1.record_service_pb2 import SubscribeRequest
 from tests.unit.streamlog.groups.test_catalogs import blank, with_topic
 

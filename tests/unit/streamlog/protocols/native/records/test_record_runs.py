@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.gateway.record_runs import RecordRuns
 from streamlog.model.batch import CODEC_NONE, CODEC_ZSTD, RECORDS_PER_BATCH_MAX
 from streamlog.model.record_set import MalformedPayload, new_compressor
+from streamlog.protocols.native.records.record_runs import RecordRuns
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 

@@ -21,9 +21,9 @@ from replication.ports import Call, ServerStream
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
-from streamlog.gateway.errors import from_value_error, to_proto
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import limit_within
+from streamlog.protocols.native.records.errors import from_value_error, to_proto
 from streamlog.serving import error_mapping
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.results import Results

@@ -11,11 +11,11 @@ from replication.group import GroupHost, ReplicatedGroup
 from replication.ports import Disk
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP
-from streamlog.broker.metadata import MetadataService
 from streamlog.cluster.local_replicas import KIND
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
 from streamlog.partitions.partition import PartitionLog
+from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
 from streamlog.v1 import admin_service_pb2 as pb
 

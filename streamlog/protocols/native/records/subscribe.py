@@ -15,11 +15,11 @@ from streamlog.client.consume.consumer import Consumer, StoredBatch
 from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
 from streamlog.cluster.view import ClusterView
-from streamlog.gateway.errors import to_streamlog_error
-from streamlog.gateway.responses import Responses
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import new_decompressor
 from streamlog.model.shares import Shares
+from streamlog.protocols.native.records.errors import to_streamlog_error
+from streamlog.protocols.native.records.responses import Responses
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse

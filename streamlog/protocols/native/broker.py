@@ -26,16 +26,6 @@ from replication.ports import (
     Worker,
 )
 from replication.transport.tasks import TaskOwner
-from streamlog.broker.access_service import AccessService
-from streamlog.broker.admin import AdminService
-from streamlog.broker.fetch import FetchService
-from streamlog.broker.metadata import MetadataService
-from streamlog.broker.metric_history import MetricHistory
-from streamlog.broker.operations import OperationsService
-from streamlog.broker.produce import ProduceService
-from streamlog.broker.recovery import RecoveryService
-from streamlog.broker.replicas import ReplicaService
-from streamlog.broker.trim import trim_partitions
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.problems import NodeProblems
@@ -55,6 +45,16 @@ from streamlog.partitions.partitions import Partitions
 from streamlog.partitions.racks import Racks
 from streamlog.partitions.record_ids import RecordIds
 from streamlog.partitions.retention import Retention
+from streamlog.protocols.native.access_service import AccessService
+from streamlog.protocols.native.admin import AdminService
+from streamlog.protocols.native.fetch import FetchService
+from streamlog.protocols.native.metadata import MetadataService
+from streamlog.protocols.native.metric_history import MetricHistory
+from streamlog.protocols.native.operations import OperationsService
+from streamlog.protocols.native.produce import ProduceService
+from streamlog.protocols.native.recovery import RecoveryService
+from streamlog.protocols.native.replicas import ReplicaService
+from streamlog.protocols.native.trim import trim_partitions
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_call_failed, to_streamlog_error
 from streamlog.storage.damage import DamageReports

@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from replication.errors import RecoveryRefused, UnknownGroup
 from replication.group import ForcedRecovery, GroupHost
 from replication.types import METADATA_GROUP, GroupId, NodeId, Replica, ReplicaId
-from streamlog.broker.metadata import MetadataService
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.protocols.native.metadata import MetadataService
 from streamlog.serving.by_listener import ByListener
 from streamlog.v1 import admin_service_pb2 as pb
 

@@ -24,10 +24,10 @@ from zstandard import ZstdDecompressor as Decompressor
 from replication.ports import ServerStream
 from streamlog.client.consume.consumer import StoredBatch
 from streamlog.client.consume.decoding import checked_payload, codec_of, corrupt, stored_records
-from streamlog.gateway.record_runs import RecordRuns
 from streamlog.model.batch import APPEND_TIME, CONTROL, RECORDS_PER_BATCH_MAX
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import MalformedPayload
+from streamlog.protocols.native.records.record_runs import RecordRuns
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.record_service_pb2 import SubscribeResponse
 

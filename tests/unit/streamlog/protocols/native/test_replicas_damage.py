@@ -10,11 +10,11 @@ from typing import cast
 from replication.group import GroupHost
 from replication.ports import Disk
 from replication.types import METADATA_GROUP, GroupId, NodeId, Offset
-from streamlog.broker import replicas
-from streamlog.broker.metadata import MetadataService
-from streamlog.broker.replicas import ReplicaService
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
+from streamlog.protocols.native import replicas
+from streamlog.protocols.native.metadata import MetadataService
+from streamlog.protocols.native.replicas import ReplicaService
 from streamlog.storage.damage import DamagedRange, DamageReports
 from streamlog.v1 import admin_service_pb2 as pb
 from tests.fakes.memory_group import MemoryGroup

@@ -23,13 +23,13 @@ from replication.types import (
     Replica,
     ReplicaId,
 )
-from streamlog.broker import fetch
-from streamlog.broker.fetch import FetchService
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
 from streamlog.partitions.counters import BrokerCounters
 from streamlog.partitions.partition import Partition, Run
 from streamlog.partitions.partitions import Partitions
+from streamlog.protocols.native import fetch
+from streamlog.protocols.native.fetch import FetchService
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.by_listener import ByListener
 from streamlog.serving.error_mapping import to_streamlog_error

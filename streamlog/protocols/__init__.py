@@ -1,0 +1,5 @@
+"""The wire protocols that a node serves, one folder each.
+
+A protocol decodes requests and encodes responses. It leaves the work to `partitions`, `groups`
+and `queues`, which all protocols share.
+"""

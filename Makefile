@@ -45,9 +45,9 @@ proto: install  ## Generate Python, the API reference and test vectors from prot
 	$(BIN)/python -m contract.reference > docs/reference/grpc-api.md.new && mv docs/reference/grpc-api.md.new docs/reference/grpc-api.md
 	$(BIN)/python -m contract.vectors
 
-kafka-protocol: install  ## Generate streamlog/kafka/messages from Kafka's schemas; needs Maven.
+kafka-protocol: install  ## Generate streamlog/protocols/kafka/messages from Kafka's schemas; needs Maven.
 	$(BIN)/python -m contract.kafka
-	$(BIN)/python -m streamlog.kafka.documentation > docs/reference/kafka-apis.md
+	$(BIN)/python -m streamlog.protocols.kafka.documentation > docs/reference/kafka-apis.md
 
 BUF := $(CURDIR)/var/buf/node_modules/.bin/buf
 BUF_VERSION := 1.75.0

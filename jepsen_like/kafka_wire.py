@@ -10,12 +10,12 @@ import google_crc32c
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from aiokafka.record.memory_records import MemoryRecords
 
-from streamlog.kafka.codec import Message, decode
-from streamlog.kafka.connection import SERVICE
-from streamlog.kafka.messages.api_versions import ApiVersionsResponse
-from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
-from streamlog.kafka.messages.sasl_handshake import SaslHandshakeRequest
-from streamlog.kafka.service import METHOD
+from streamlog.protocols.kafka.codec import Message, decode
+from streamlog.protocols.kafka.connection import SERVICE
+from streamlog.protocols.kafka.messages.api_versions import ApiVersionsResponse
+from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
+from streamlog.protocols.kafka.messages.sasl_handshake import SaslHandshakeRequest
+from streamlog.protocols.kafka.service import METHOD
 
 STREAM: Final = f"/{SERVICE}/{METHOD}"
 COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")

@@ -10,9 +10,9 @@ from typing import Any
 
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number
 from jepsen_like.fuzz.runner import Check
-from streamlog.kafka.codec import Malformed, Message, decode, encode
-from streamlog.kafka.documentation import message_classes
-from streamlog.kafka.frames import Frame, request_frame
+from streamlog.protocols.kafka.codec import Malformed, Message, decode, encode
+from streamlog.protocols.kafka.documentation import message_classes
+from streamlog.protocols.kafka.frames import Frame, request_frame
 
 
 def prepare() -> Check:

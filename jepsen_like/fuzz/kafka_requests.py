@@ -22,14 +22,18 @@ from jepsen_like.fuzz.runner import Check
 from jepsen_like.kafka_wire import COMPRESSIONS, batch_of, login_requests, response_of, with_crc
 from jepsen_like.sim.ports.clock import EPOCH_MS
 from replication.ports import ClientStream
-from streamlog.kafka import service
-from streamlog.kafka.codec import Malformed, Message, encode
-from streamlog.kafka.documentation import message_classes
-from streamlog.kafka.frames import Frame, request_frame
-from streamlog.kafka.messages.consumer_protocol_assignment import ConsumerProtocolAssignment
-from streamlog.kafka.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
-from streamlog.kafka.messages.metadata import MetadataRequest
 from streamlog.model.log_limit import LOG_LINES_MAX, LOG_WINDOW_S
+from streamlog.protocols.kafka import service
+from streamlog.protocols.kafka.codec import Malformed, Message, encode
+from streamlog.protocols.kafka.documentation import message_classes
+from streamlog.protocols.kafka.frames import Frame, request_frame
+from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
+    ConsumerProtocolAssignment,
+)
+from streamlog.protocols.kafka.messages.consumer_protocol_subscription import (
+    ConsumerProtocolSubscription,
+)
+from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 
 _NAMES: Final = ("shared", "shared", "shared", "private")
 _FITTING: Final[dict[str, Sequence[object]]] = {

@@ -313,8 +313,8 @@ class Node:
         self, listeners: list[ListenerConfig], member: Member, gate: CallGate
     ) -> None:
         # Other nodes start without these modules.
-        from streamlog.kafka.api import Parts
-        from streamlog.kafka.service import KafkaService
+        from streamlog.protocols.kafka.api import Parts
+        from streamlog.protocols.kafka.service import KafkaService
 
         ports = self._ports
         parts = Parts(

@@ -41,7 +41,7 @@ EXEMPT = {
     "streamlog/host/peer_acceptor.py:_accept": ONE_CALL,
     "streamlog/host/peer_client.py:__init__": ONE_CALL,
     "streamlog/host/peer_server.py:_take_preface": ONE_CALL,
-    "streamlog/kafka/connection.py:__init__": ONE_CALL,
+    "streamlog/protocols/kafka/connection.py:__init__": ONE_CALL,
 }
 
 

@@ -39,7 +39,7 @@ NODE_PACKAGES = (
     "streamlog/partitions",
     "streamlog/serving",
     "streamlog/groups",
-    "streamlog/kafka",
+    "streamlog/protocols/kafka",
     "streamlog/queues",
     "streamlog/server",
 )

@@ -1,16 +1,16 @@
 """Short ways to write Kafka's administrative requests and to read their answers."""
 
-from streamlog.kafka.admin.configs import TOPIC
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages import create_partitions as grow
-from streamlog.kafka.messages import create_topics as create
-from streamlog.kafka.messages import describe_quorum as quorum
-from streamlog.kafka.messages import incremental_alter_configs as alter
-from streamlog.kafka.messages.describe_configs import (
+from streamlog.protocols.kafka.admin.configs import TOPIC
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages import create_partitions as grow
+from streamlog.protocols.kafka.messages import create_topics as create
+from streamlog.protocols.kafka.messages import describe_quorum as quorum
+from streamlog.protocols.kafka.messages import incremental_alter_configs as alter
+from streamlog.protocols.kafka.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
 )
-from streamlog.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
+from streamlog.protocols.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 QUORUM = quorum.DescribeQuorumRequest(
     [quorum.RequestedTopicData("__cluster_metadata", [quorum.RequestedPartitionData(0)])]

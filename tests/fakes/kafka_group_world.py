@@ -4,18 +4,18 @@ from contextlib import contextmanager
 from typing import Any
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
-from streamlog.kafka.messages.offset_commit import (
+from streamlog.protocols.kafka.messages.find_coordinator import FindCoordinatorRequest
+from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from streamlog.kafka.messages.offset_delete import (
+from streamlog.protocols.kafka.messages.offset_delete import (
     OffsetDeleteRequest,
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
 )
-from streamlog.kafka.messages.offset_fetch import (
+from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 from jepsen_like.kafka_wire import response_of
 from replication.ports import CallFailed
-from streamlog.kafka.connection import SERVICE
-from streamlog.kafka.frames import request_frame
-from streamlog.kafka.messages.fetch import FetchRequest
-from streamlog.kafka.messages.produce import ProduceRequest
-from streamlog.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
-from streamlog.kafka.messages.sasl_handshake import SaslHandshakeRequest
-from streamlog.kafka.service import METHOD
 from streamlog.model.settings.address import KAFKA, ListenerConfig, host_of
+from streamlog.protocols.kafka.connection import SERVICE
+from streamlog.protocols.kafka.frames import request_frame
+from streamlog.protocols.kafka.messages.fetch import FetchRequest
+from streamlog.protocols.kafka.messages.produce import ProduceRequest
+from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
+from streamlog.protocols.kafka.messages.sasl_handshake import SaslHandshakeRequest
+from streamlog.protocols.kafka.service import METHOD
 from tests.fakes.closed_world import ClosedWorld
 from tests.fakes.node_world import NodeWorld
 

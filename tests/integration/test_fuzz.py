@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from jepsen_like.fuzz.__main__ import TARGETS
-from streamlog.kafka.documentation import message_classes
+from streamlog.protocols.kafka.documentation import message_classes
 
 PLANTED = """
 import os, sys, time

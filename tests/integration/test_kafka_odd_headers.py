@@ -5,8 +5,8 @@ import socket
 
 from jepsen_like.kafka_wire import response_of
 from streamlog.client.sync import Client
-from streamlog.kafka.frames import request_frame
-from streamlog.kafka.messages import produce
+from streamlog.protocols.kafka.frames import request_frame
+from streamlog.protocols.kafka.messages import produce
 from tests.fakes.cli_shell import Shell
 from tests.fakes.console_process import Visitor, console
 from tests.fakes.kafka_batches import ODD_HEADERS, ODD_HEADERS_AS_TEXT, Event, batch

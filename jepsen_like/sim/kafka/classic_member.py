@@ -4,21 +4,26 @@ from __future__ import annotations
 
 from jepsen_like.sim.clients.group_member import TOPIC
 from jepsen_like.sim.kafka.member import OUTDATED, KafkaMember
-from streamlog.kafka.codec import decode, encode
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages.consumer_protocol_assignment import (
+from streamlog.protocols.kafka.codec import decode, encode
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
     ConsumerProtocolAssignment,
     TopicPartition,
 )
-from streamlog.kafka.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
-from streamlog.kafka.messages.heartbeat import HeartbeatRequest
-from streamlog.kafka.messages.join_group import (
+from streamlog.protocols.kafka.messages.consumer_protocol_subscription import (
+    ConsumerProtocolSubscription,
+)
+from streamlog.protocols.kafka.messages.heartbeat import HeartbeatRequest
+from streamlog.protocols.kafka.messages.join_group import (
     JoinGroupRequest,
     JoinGroupRequestProtocol,
     JoinGroupResponse,
 )
-from streamlog.kafka.messages.leave_group import LeaveGroupRequest, MemberIdentity
-from streamlog.kafka.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from streamlog.protocols.kafka.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from streamlog.protocols.kafka.messages.sync_group import (
+    SyncGroupRequest,
+    SyncGroupRequestAssignment,
+)
 
 
 class ClassicMember(KafkaMember):

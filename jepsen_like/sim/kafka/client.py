@@ -16,10 +16,10 @@ from jepsen_like.sim.cluster import KAFKA_PORT
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.ports.network import SimNetwork
 from replication.ports import CallFailed, ClientStream
-from streamlog.kafka.codec import Message
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.frames import request_frame
-from streamlog.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
+from streamlog.protocols.kafka.codec import Message
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.frames import request_frame
+from streamlog.protocols.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 BACKOFF_S: Final = 0.1
 """The default of `retry.backoff.ms`."""

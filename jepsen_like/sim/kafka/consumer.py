@@ -13,14 +13,19 @@ from jepsen_like.sim.clients.group_member import TOPIC
 from jepsen_like.sim.clients.recorder import Recorder, name_of
 from jepsen_like.sim.kafka.client import BACKOFF_S, MOVED, NO_NODE, Fatal, KafkaClient, expect
 from jepsen_like.task_group import OrderedTaskGroup
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from streamlog.kafka.messages.list_offsets import (
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    PartitionData,
+)
+from streamlog.protocols.kafka.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsTopic,
 )
-from streamlog.kafka.records.offsets import EARLIEST, LATEST
+from streamlog.protocols.kafka.records.offsets import EARLIEST, LATEST
 
 SEEK_EVERY_S: Final = 1.0
 _RETRIED: Final = (*MOVED, ErrorCode.REPLICA_NOT_AVAILABLE, ErrorCode.OFFSET_NOT_AVAILABLE)

@@ -17,15 +17,15 @@ from jepsen_like.sim.clients.group_member import TOPIC, Temper
 from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.kafka.client import BACKOFF_S, NO_NODE, KafkaClient, expect
 from jepsen_like.task_group import OrderedTaskGroup
-from streamlog.kafka.codec import Message
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages.find_coordinator import FindCoordinatorRequest
-from streamlog.kafka.messages.offset_commit import (
+from streamlog.protocols.kafka.codec import Message
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.find_coordinator import FindCoordinatorRequest
+from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from streamlog.kafka.messages.offset_fetch import (
+from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,

@@ -7,8 +7,8 @@ from typing import Any
 
 from jepsen_like.sim.clients.group_member import PATTERN, TOPIC
 from jepsen_like.sim.kafka.member import KafkaMember
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages.consumer_group_heartbeat import (
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     TopicPartitions,
 )

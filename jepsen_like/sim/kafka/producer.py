@@ -25,9 +25,9 @@ from jepsen_like.sim.clients.recorder import Recorder
 from jepsen_like.sim.kafka.client import BACKOFF_S, MOVED, NO_NODE, Fatal, KafkaClient, expect
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.task_group import OrderedTaskGroup
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages.init_producer_id import InitProducerIdRequest
-from streamlog.kafka.messages.produce import (
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
+from streamlog.protocols.kafka.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,

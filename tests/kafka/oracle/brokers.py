@@ -6,9 +6,9 @@ from contextlib import ExitStack, suppress
 
 from jepsen_like.kafka_wire import response_of
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.kafka.frames import request_frame
-from streamlog.kafka.messages.create_acls import AclCreation, CreateAclsRequest
-from streamlog.kafka.messages.describe_acls import DescribeAclsRequest
+from streamlog.protocols.kafka.frames import request_frame
+from streamlog.protocols.kafka.messages.create_acls import AclCreation, CreateAclsRequest
+from streamlog.protocols.kafka.messages.describe_acls import DescribeAclsRequest
 from tests.fakes.kafka_world import ClosedKafkaWorld
 from tests.fakes.node_processes import WAIT_SECONDS
 from tests.kafka.oracle import access

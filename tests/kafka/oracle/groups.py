@@ -1,7 +1,9 @@
 """Conversations on groups of both protocols, and their offsets."""
 
-from streamlog.kafka.codec import encode
-from streamlog.kafka.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
+from streamlog.protocols.kafka.codec import encode
+from streamlog.protocols.kafka.messages.consumer_protocol_subscription import (
+    ConsumerProtocolSubscription,
+)
 
 GROUP = {"group_id": "~g"}
 

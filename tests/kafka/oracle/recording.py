@@ -4,7 +4,7 @@ import json
 import uuid
 from pathlib import Path
 
-from streamlog.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.errors import ErrorCode
 from tests.kafka.oracle import access, admin, groups, records, share
 from tests.kafka.oracle.conversation import NEWEST, OLDEST, Conversation
 

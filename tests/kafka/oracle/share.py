@@ -1,6 +1,6 @@
 """A conversation of a share consumer."""
 
-from streamlog.kafka.share.acknowledgements import ACCEPT, REJECT, RELEASE
+from streamlog.protocols.kafka.share.acknowledgements import ACCEPT, REJECT, RELEASE
 from tests.fakes.kafka_batches import Event, batch
 from tests.kafka.oracle import groups, records
 

@@ -6,14 +6,16 @@ from consumer_groups import limits
 from consumer_groups.coordinator import classic_checks, codec, draft, offsets
 from replication.ports import CallFailed
 from streamlog.groups import membership
-from streamlog.kafka.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from streamlog.kafka.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from streamlog.kafka.messages.offset_commit import (
+from streamlog.model import shares
+from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
+    ConsumerGroupHeartbeatRequest,
+)
+from streamlog.protocols.kafka.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from streamlog.model import shares
 from tests.fakes.kafka_group_world import kafka_group_world
 
 

@@ -9,18 +9,18 @@ import pytest
 from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import ANONYMOUS, Call
 from streamlog.access import login
-from streamlog.kafka import service
-from streamlog.kafka.connection import SMALL_BYTES, Connection
-from streamlog.kafka.messages.api_versions import ApiVersionsRequest
-from streamlog.kafka.messages.fetch import FetchRequest
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions import record_ids
+from streamlog.protocols.kafka import service
+from streamlog.protocols.kafka.connection import SMALL_BYTES, Connection
+from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
+from streamlog.protocols.kafka.messages.fetch import FetchRequest
 from streamlog.protocols.native.records import subscribe
 from tests.fakes.kafka_batches import batch
 from tests.fakes.kafka_world import ClosedKafkaWorld
 from tests.fakes.raw_client import good_batch
-from tests.unit.streamlog.kafka.records.test_kafka_records import fetching, producing
 from tests.unit.streamlog.partitions.test_deduplication import WINDOW, World
+from tests.unit.streamlog.protocols.kafka.records.test_kafka_records import fetching, producing
 
 
 @pytest.fixture

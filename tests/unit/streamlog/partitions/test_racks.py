@@ -18,12 +18,12 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.client.consume.fetch_stream import FetchStream
-from streamlog.kafka.errors import ErrorCode
-from streamlog.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.model.cluster_version import KAFKA
 from streamlog.partitions import watermarks
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.racks import KEEP_S
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tests.fakes.closed_world import acl
 from tests.fakes.kafka_batches import read_batches
 from tests.fakes.kafka_world import ClosedKafkaWorld

@@ -1,0 +1,222 @@
+"""DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. The settings of nodes are read-only."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.kafka_topic import (
+    DECLARED,
+    KEYS,
+    NAMES,
+    declarations,
+    declared_values,
+    from_kafka,
+    is_declaration,
+    keys_of,
+    to_kafka,
+)
+from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
+from streamlog.model.settings.setting import field_of, refusal
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.protocols.kafka.admin.entries import grouped, invalid, only, refusing
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.messages import alter_configs as whole
+from streamlog.protocols.kafka.messages import describe_configs as describe
+from streamlog.protocols.kafka.messages import incremental_alter_configs as incremental
+from streamlog.protocols.kafka.messages.describe_configs import (
+    DescribeConfigsResourceResult as Config,
+)
+from streamlog.protocols.kafka.records.leaders import find_topic
+from streamlog.v1 import admin_service_pb2 as pb
+
+TOPIC, BROKER = 2, 4
+SET, DELETE, APPEND, SUBTRACT = range(4)
+_OF_TOPIC, _OF_BROKER, _DEFAULT = 1, 4, 5
+"""Sources of a value."""
+_LONG: Final = 5
+_TYPES: Final = {
+    1: (".enable", ".disable", "preallocate"),  # Boolean.
+    2: (".type", ".rack", ".version"),  # String.
+    3: (".level", "insync.replicas", "segment.bytes", "message.bytes", "index.bytes"),  # Int.
+    6: (".ratio",),  # Double.
+    7: (".policy", ".throttled.replicas"),  # List.
+}
+"""Kafka's types of values, by how the names of their settings end."""
+_POLICY: Final = "cleanup.policy"
+_NODE_KEYS: Final = {
+    "auto.create.topics.enable": "auto.create.topics",
+    "broker.id": "node.id",
+    "broker.rack": "rack",
+    "default.replication.factor": "default.replication.factor",
+    "log.retention.check.interval.ms": "retention.check.ms",
+    "node.id": "node.id",
+    "num.partitions": "default.partitions",
+    "offsets.topic.num.partitions": "groups.partitions",
+    "offsets.topic.replication.factor": "groups.replication.factor",
+    "socket.request.max.bytes": "message.bytes",
+}
+_TOPIC_DEFAULTS: Final = {
+    "log.cleanup.policy": _POLICY,
+    "log.retention.bytes": "retention.bytes",
+    "log.retention.ms": "retention.ms",
+    "log.segment.bytes": "segment.bytes",
+    "message.max.bytes": "max.batch.bytes",
+}
+
+
+def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list[Config]:
+    """Describe a topic with these overrides by Kafka's names, with the values that were declared."""
+    config = TopicConfig.from_stored(overrides)
+    declared = declared_values(overrides.items(), config, replication_factor)
+    native = config.overrides()
+    return [
+        _config(
+            name, value, _OF_TOPIC if name in declared or KEYS.get(name) in native else _DEFAULT
+        )
+        for name, value in sorted((to_kafka(config, replication_factor) | declared).items())
+    ]
+
+
+def is_from_older_node(error: StreamlogError) -> bool:
+    """Return whether the metadata leader has refused a declared value because its release cannot
+    remember any. The change is then repeated without them, so that a rolling upgrade fails nothing."""
+    return error.reason is Reason.INVALID_CONFIG and is_declaration(error.metadata.get("key", ""))
+
+
+def _node_configs(config: NodeConfig) -> list[Config]:
+    configs = [
+        _config(name, TopicConfig().value_text(key), _DEFAULT, read_only=True)
+        for name, key in _TOPIC_DEFAULTS.items()
+    ]
+    for name, key in _NODE_KEYS.items():
+        setting, value = NODE_SETTINGS[key], getattr(config, field_of(key))
+        source = _DEFAULT if value == setting.default else _OF_BROKER
+        configs.append(_config(name, setting.format(value), source, read_only=True))
+    return configs
+
+
+def _config(name: str, value: str, source: int, *, read_only: bool = False) -> Config:
+    kind = next((kind for kind, ends in _TYPES.items() if name.endswith(ends)), _LONG)
+    return Config(name, value, read_only, source, config_type=kind, is_default=source == _DEFAULT)
+
+
+async def describe_configs(
+    parts: Parts, request: Request[describe.DescribeConfigsRequest]
+) -> describe.DescribeConfigsResponse:
+    """The broker "" stands for what was set for all brokers while they ran: nothing."""
+    results = []
+    for (kind, name), (wanted, *_) in grouped(request.body.resources, _resource).items():
+        results.append(result := describe.DescribeConfigsResult(0, None, kind, name))
+        async with refusing(result):
+            if kind == TOPIC:
+                check_topic_name(name)
+                topic = find_topic(parts, request.call, name)
+                configs = topic_configs(dict(topic.overrides), len(topic.partitions[0].replicas))
+            else:
+                await _check_broker(request, kind, name, [parts.settings.now.node_id])
+                configs = _node_configs(parts.settings.now) if name else []
+            keys = wanted.configuration_keys
+            result.configs = [each for each in configs if not keys or each.name in keys]
+            for each in result.configs if request.body.include_synonyms else ():
+                itself = describe.DescribeConfigsSynonym(each.name, each.value, each.config_source)
+                each.synonyms = [itself]
+    return describe.DescribeConfigsResponse(results=results)
+
+
+async def alter_configs(
+    parts: Parts, request: Request[whole.AlterConfigsRequest]
+) -> whole.AlterConfigsResponse:
+    """What is not named returns to its default."""
+    results = []
+    for (kind, name), entries in grouped(request.body.resources, _resource).items():
+        results.append(result := whole.AlterConfigsResourceResponse(0, None, kind, name))
+        async with refusing(result):
+            named = only(name, entries).configs
+            changes = [incremental.AlterableConfig(each.name, SET, each.value) for each in named]
+            rest = sorted({*NAMES} - {each.name for each in named})
+            changes += [incremental.AlterableConfig(each, DELETE) for each in rest]
+            await _alter(parts, request, kind, name, changes)
+    return whole.AlterConfigsResponse(responses=results)
+
+
+async def incremental_alter_configs(
+    parts: Parts, request: Request[incremental.IncrementalAlterConfigsRequest]
+) -> incremental.IncrementalAlterConfigsResponse:
+    """All changes of a resource, or none."""
+    results = []
+    for (kind, name), entries in grouped(request.body.resources, _resource).items():
+        results.append(result := incremental.AlterConfigsResourceResponse(0, None, kind, name))
+        async with refusing(result):
+            await _alter(parts, request, kind, name, only(name, entries).configs)
+    return incremental.IncrementalAlterConfigsResponse(responses=results)
+
+
+async def _alter(
+    parts: Parts,
+    request: Request[Any],
+    kind: int,
+    name: str,
+    changes: Sequence[incremental.AlterableConfig],
+) -> None:
+    if kind != TOPIC:
+        await _check_broker(request, kind, name, [n.node_id for n in parts.cluster.view.nodes()])
+        # After each reassignment Kafka's tool deletes throttles, whether there are any or not.
+        for each in changes:
+            if each.config_operation != DELETE:
+                how = "change a node's settings in its file, and send it SIGHUP"
+                raise refusal(each.name[:255], each.value and "…", how)
+        return
+    topic = find_topic(parts, request.call, name)
+    values, deleted = _values_and_deletions(changes)
+    native = from_kafka(values, len(topic.partitions[0].replicas))
+    stored = dict(topic.overrides)
+    # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
+    kept = {key for each, key in KEYS.items() if DECLARED + each in stored and each not in deleted}
+    unset = {key for each in deleted for key in keys_of(each)} - kept - native.keys()
+    plain = pb.AlterTopicRequest(
+        name=name, set=native, unset=sorted(unset), validate_only=request.body.validate_only
+    )
+    remembering = pb.AlterTopicRequest(
+        set=declarations(values), unset=[DECLARED + each for each in deleted]
+    )
+    remembering.MergeFrom(plain)
+    try:
+        await request.native("AlterTopic", remembering, pb.AlterTopicResponse)
+    except StreamlogError as error:
+        if not is_from_older_node(error):
+            raise
+        await request.native("AlterTopic", plain, pb.AlterTopicResponse)
+
+
+def _values_and_deletions(
+    changes: Sequence[incremental.AlterableConfig],
+) -> tuple[dict[str, str], list[str]]:
+    values, deleted = {}, []
+    for setting, entries in grouped(changes, lambda each: each.name).items():
+        keys_of(setting)  # Raises for an unknown name.
+        change = only(setting, entries)
+        operation = change.config_operation
+        if operation == DELETE:
+            deleted.append(setting)
+        elif change.value is None:
+            raise invalid(f"{setting} has no value: give one, or delete the setting")
+        elif operation == SET or (operation, setting) == (APPEND, _POLICY):
+            values[setting] = change.value
+        elif (operation, setting, change.value) != (SUBTRACT, _POLICY, "compact"):
+            raise refusal(setting, change.value, f"use SET or DELETE, not operation {operation}")
+    return values, deleted
+
+
+def _resource(entry: Any) -> tuple[int, str]:
+    return entry.resource_type, entry.resource_name
+
+
+async def _check_broker(request: Request[Any], kind: int, name: str, ids: Sequence[int]) -> None:
+    if kind != BROKER:
+        raise invalid(f"resource type {kind} has no settings here: topics and brokers have")
+    if name not in ("", *map(str, ids)):
+        raise invalid(f"the broker is {name[:255]!r}, at this node it must be one of {ids}")
+    await request.native("DescribeCluster", pb.DescribeClusterRequest(), pb.DescribeClusterResponse)

@@ -1,0 +1,152 @@
+"""ElectLeaders: hands partitions to their preferred leaders now, instead of at the next round.
+
+Only a partition's leader can hand it over, so the node that took the request calls that leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from google.protobuf.empty_pb2 import Empty
+
+from streamlog.access.access import Access
+from streamlog.access.permit import UserPermit
+from streamlog.cluster.intervals import gather_bounded
+from streamlog.cluster.leadership import RETURNS_CONCURRENT
+from streamlog.cluster.metadata.state import Partition
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.partition import Partition as Replica
+from streamlog.protocols.kafka.admin.entries import failed, grouped, invalid
+from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, ENTRIES_AT_ONCE, POLL_S
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.messages.elect_leaders import (
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+    PartitionResult,
+    ReplicaElectionResult,
+)
+from streamlog.v1.admin_service_pb2 import MovePartitionsRequest
+
+PREFERRED, UNCLEAN = 0, 1
+"""The types of elections."""
+TIMEOUT_MS_MAX: Final = 300_000
+_METHOD: Final = "ElectPreferredLeader"
+_NOT_UNCLEAN: Final = (
+    "a replica that may lack acknowledged records is never elected; if a majority of the replicas is"
+    " lost forever, use `streamlog partition force-recover`"
+)
+
+_Election = tuple[str, Partition, PartitionResult]
+
+
+class Elections:
+    """Both ends of ElectLeaders on one node."""
+
+    def __init__(self, parts: Parts, access: Access) -> None:
+        self._parts, self._access = parts, access
+        parts.queues.calls.register(_METHOD, Empty, self._hand_over)
+
+    async def elect(self, request: Request[ElectLeadersRequest]) -> ElectLeadersResponse:
+        """An answer for all partitions leaves out those that need no election, as in Kafka."""
+        body = request.body
+        if body.election_type not in (PREFERRED, UNCLEAN):
+            raise invalid(f"the election type is {body.election_type}; use 0 (preferred) or 1")
+        results: list[tuple[str, PartitionResult]] = []
+        due: list[_Election] = []
+        for count, (name, number) in enumerate(self._wanted(body), start=1):
+            topic = self._parts.cluster.view.topic(name)
+            partition = (
+                self._parts.cluster.view.partition(topic.topic_id, number) if topic else None
+            )
+            result = PartitionResult(number, *self._outlook(partition, body.election_type))
+            if partition and result.error_code == ErrorCode.REQUEST_TIMED_OUT:
+                due.append((name, partition, result))
+            if body.topic_partitions or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
+                results.append((name, result))
+            if count % ENTRIES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        if due:
+            await self._hold(request, due)
+        topics = [
+            ReplicaElectionResult(name, [result for _, result in run])
+            for name, run in grouped(results, lambda each: each[0]).items()
+        ]
+        return ElectLeadersResponse(replica_election_results=topics)
+
+    def _wanted(self, body: ElectLeadersRequest) -> dict[tuple[str, int], None]:
+        if body.topic_partitions is None:
+            topics = self._parts.cluster.view.topics()
+            return {(each.name, p.number): None for each in topics for p in each.partitions}
+        return {(each.topic, n): None for each in body.topic_partitions for n in each.partitions}
+
+    def _outlook(self, partition: Partition | None, election_type: int) -> tuple[ErrorCode, str]:
+        """Return the result if nothing is done. It is REQUEST_TIMED_OUT where an election is due."""
+        if partition is None:
+            return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist"
+        leader = self._leader_of(partition)
+        if leader == partition.preferred_leader or (leader and election_type == UNCLEAN):
+            return ErrorCode.ELECTION_NOT_NEEDED, f"node {leader} leads the partition"
+        if election_type == UNCLEAN:
+            return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, _NOT_UNCLEAN
+        return ErrorCode.REQUEST_TIMED_OUT, "the election did not end in time"
+
+    def _leader_of(self, partition: Partition) -> int | None:
+        host, node_id = self._parts.group_host, self._parts.settings.now.node_id
+        leader = known_leader(host, node_id, partition.group_id)
+        return leader.node_id if leader else None
+
+    async def _hold(self, request: Request[ElectLeadersRequest], due: list[_Election]) -> None:
+        """Hold the elections as one change: it counts against the user's quota, and is audited."""
+        if isinstance(permit := request.call.permit, UserPermit):
+            await self._access.quotas.take_soon(permit.identity.user, Usage.CHANGE, 1)
+        timeout_ms = min(max(request.body.timeout_ms, ELECTION_WAIT_MS), TIMEOUT_MS_MAX)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_ms / 1_000):
+                    elections = [partial(self._elect, *each[1:]) for each in due]
+                    await gather_bounded(elections, RETURNS_CONCURRENT)
+        finally:
+            asked = MovePartitionsRequest()
+            for name, partition, _ in due:
+                nodes = [partition.preferred_leader]
+                asked.assignments.add(topic=name, partition=partition.number, node_ids=nodes)
+            codes = (ErrorCode(each.error_code).name for _, _, each in due if each.error_code)
+            self._access.audit.change(request.call, asked, next(codes, "OK"))
+
+    async def _elect(self, partition: Partition, result: PartitionResult) -> None:
+        await asyncio.sleep(0)
+        try:
+            to = partition.topic_id, partition.number
+            await self._parts.queues.calls.call(to, _METHOD, Empty(), Empty)
+        except StreamlogError as error:
+            failed(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
+            return
+        result.error_code, result.error_message = ErrorCode.NONE, None
+        with suppress(TimeoutError):  # The client may describe the partition next.
+            async with asyncio.timeout(ELECTION_WAIT_MS / 1_000):
+                while self._leader_of(partition) != partition.preferred_leader:
+                    await asyncio.sleep(POLL_S)
+
+    async def _hand_over(self, replica: Replica, _: Empty) -> Empty:
+        """Runs on the partition's leader."""
+        if not await self._parts.cluster.leadership.elect_preferred_leader(replica.group):
+            why = "the preferred leader is down, out of service, or has not caught up"
+            raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
+        return Empty()
+
+
+def refused(request: Request[ElectLeadersRequest], error: StreamlogError) -> ElectLeadersResponse:
+    """The error is repeated for each partition, because version 0 has none for the whole request."""
+    topics = [
+        ReplicaElectionResult(
+            each.topic, [failed(PartitionResult(n), error) for n in each.partitions]
+        )
+        for each in request.body.topic_partitions or ()
+    ]
+    return ElectLeadersResponse(0, code_of(error), topics)

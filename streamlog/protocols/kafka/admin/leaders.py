@@ -1,0 +1,68 @@
+"""Waits for the leaders of partitions, so that clients rarely see an election in progress.
+
+Kafka's controller names a leader when it creates a partition. Here the replicas elect one a moment
+later, and some clients (kafka-go) connect to whichever leader a topic without an error has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from streamlog.cluster.metadata.state import Partition, Topic
+from streamlog.partitions.leaders import known_leader
+from streamlog.protocols.kafka.api import Parts
+
+ELECTION_WAIT_MS: Final = 1_000
+"""How long a request that only describes topics waits for their elections."""
+ENTRIES_AT_ONCE: Final = 500
+"""After this many topics and partitions, the event loop does other work first."""
+POLL_S: Final = 0.01
+
+
+async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float) -> None:
+    """Return when each partition has a leader or lacks the majority to elect one, or after `wait_ms`."""
+    host, node_id = parts.group_host, parts.settings.now.node_id
+    live = host.live_nodes()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(wait_ms / 1_000):
+            partitions = (each for topic in topics for each in topic.partitions)
+            for count, partition in enumerate(partitions, start=1):
+                while not known_leader(host, node_id, partition.group_id, live):
+                    if not _can_elect(parts, partition):
+                        break
+                    await asyncio.sleep(POLL_S)
+                    live = host.live_nodes()
+                if count % ENTRIES_AT_ONCE == 0:
+                    await asyncio.sleep(0)
+
+
+def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool:
+    """Return whether the whole topic must be reported as LEADER_NOT_AVAILABLE.
+
+    That is so while a partition awaits its first leader. A partition that has lost its leader, or
+    that is offline beside working ones, gets an error of its own instead, as in Kafka: after an error
+    of the whole topic, clients stop using its other partitions and consumer groups rebalance.
+    """
+    has_no_leader = len(leaderless) == len(topic.partitions)
+    return any(
+        _was_never_led(parts, each) and (has_no_leader or _can_elect(parts, each))
+        for each in leaderless
+    )
+
+
+def _was_never_led(parts: Parts, partition: Partition) -> bool:
+    """As far as this node knows. Every leader begins its term with an entry in the log."""
+    replica = parts.group_host.groups.get(partition.group_id)
+    is_empty = replica is None or replica.log.end.end == 0
+    return is_empty and parts.group_host.leader_of(partition.group_id) is None
+
+
+def _can_elect(parts: Parts, partition: Partition) -> bool:
+    """A deleted partition, or one with at most half of its replicas on live nodes, cannot."""
+    if parts.cluster.view.topic_by_id(partition.topic_id) is None:
+        return False
+    live = parts.group_host.live_nodes()
+    return 2 * sum(node in live for node in partition.node_ids) > len(partition.replicas)

@@ -1,0 +1,73 @@
+"""DescribeQuorum: the Raft group of the cluster's metadata, under the name of Kafka's metadata log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.types import METADATA_GROUP, NodeId, Replica
+from streamlog.partitions.leaders import known_leader
+from streamlog.protocols.kafka.admin.metadata import brokers
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages import describe_quorum as quorum
+
+METADATA_TOPIC: Final = "__cluster_metadata"
+_EPOCHS: Final = 2**31
+"""A term counts forced recoveries in its upper half, for which an epoch has no room."""
+
+
+async def describe_quorum(
+    parts: Parts, request: Request[quorum.DescribeQuorumRequest]
+) -> quorum.DescribeQuorumResponse:
+    """Any node answers. Only partition 0 of the metadata topic has a quorum."""
+    asked = [(t.topic_name, p.partition_index) for t in request.body.topics for p in t.partitions]
+    if asked != [(METADATA_TOPIC, 0)]:
+        why = f"ask for partition 0 of {METADATA_TOPIC}, and for nothing else"
+        unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        return quorum.DescribeQuorumResponse(
+            topics=[
+                quorum.TopicData(name, [quorum.PartitionData(number, unknown, why)])
+                for name, number in asked
+            ]
+        )
+    partition, listener = await _metadata_partition(parts), request.call.listener
+    voters = {each.replica_id for each in partition.current_voters}
+    nodes = [
+        quorum.Node(node_id, [quorum.Listener(listener.upper(), host, port)])
+        for node_id, host, port, _ in brokers(parts, listener, with_dead=True)
+        if node_id in voters
+    ]
+    topics = [quorum.TopicData(METADATA_TOPIC, [partition])]
+    return quorum.DescribeQuorumResponse(topics=topics, nodes=nodes)
+
+
+async def _metadata_partition(parts: Parts) -> quorum.PartitionData:
+    """Only the leader knows how far each replica is, so this node asks all of them whether they have
+    what it knows to be committed. A replica that does not confirm it has an unknown position."""
+    host, offset = parts.group_host, parts.cluster.view.metadata_offset
+    group = host.groups.get(METADATA_GROUP)
+    leader = known_leader(host, parts.settings.now.node_id, METADATA_GROUP)
+    if group is None or leader is None:
+        why = "this node knows no leader of the metadata"
+        return quorum.PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, why, -1)
+    now_ms = parts.clock.wall_ms()
+    behind = await parts.cluster.await_metadata(offset)
+
+    def state(replica: Replica) -> quorum.ReplicaState:
+        node_id: NodeId = replica.node_id
+        node = parts.cluster.view.node(node_id)
+        directory = node.directory_id.to_bytes(16) if node else bytes(16)
+        if node is None or node_id in behind:
+            end = group.replica_progress().get(replica.replica_id, -1)
+            return quorum.ReplicaState(node_id, directory, end)
+        return quorum.ReplicaState(node_id, directory, offset, now_ms, now_ms)
+
+    members = group.membership
+    voters = {*members.voters, *members.old_voters}
+    return quorum.PartitionData(
+        leader_id=leader.node_id,
+        leader_epoch=leader.term % _EPOCHS,
+        high_watermark=offset,
+        current_voters=[state(each) for each in members.replicas() if each in voters],
+        observers=[state(each) for each in members.replicas() if each not in voters],
+    )

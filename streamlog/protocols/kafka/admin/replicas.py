@@ -1,0 +1,120 @@
+"""Where replicas are: DescribeLogDirs, ListPartitionReassignments, AlterPartitionReassignments."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from replication.types import NodeId
+from streamlog.cluster.metadata.state import Partition
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.kafka.admin.entries import grouped, invalid, refusing
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.messages import alter_partition_reassignments as alter
+from streamlog.protocols.kafka.messages import describe_log_dirs as dirs
+from streamlog.protocols.kafka.messages import list_partition_reassignments as moves
+from streamlog.v1 import admin_service_pb2 as pb
+
+LOG_DIR: Final = "/data"
+"""Stands for the data directory, whose path node code does not know."""
+
+
+def all_nodes(partition: Partition) -> list[NodeId]:
+    """Those that shall hold it, then those that it leaves."""
+    return list({each.node_id: None for each in partition.replicas + partition.leaving})
+
+
+def adding_nodes(partition: Partition) -> list[NodeId]:
+    """While it moves, those that were placed last. Only its leader knows how far they are."""
+    placed = partition.placed_offsets
+    if not partition.moving or min(placed) == max(placed):
+        return []
+    return [node for node, at in zip(partition.node_ids, placed, strict=False) if at == max(placed)]
+
+
+def assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.PartitionAssignment:
+    """Raises INVALID_REQUEST."""
+    if (lowest := min([partition, *nodes])) < 0:
+        raise invalid(f"an assignment names {lowest}; partitions and nodes are not negative")
+    return pb.PartitionAssignment(topic=topic, partition=partition, node_ids=nodes)
+
+
+async def describe_log_dirs(
+    request: Request[dirs.DescribeLogDirsRequest],
+) -> dirs.DescribeLogDirsResponse:
+    """Of this node."""
+    call, named = pb.DescribeReplicasRequest(), request.body.topics
+    try:
+        held = await request.native("DescribeReplicas", call, pb.DescribeReplicasResponse)
+    except StreamlogError as error:
+        return dirs.DescribeLogDirsResponse(error_code=code_of(error))
+    wanted = {(each.topic, number) for each in named or () for number in each.partitions}
+    shown = (r for r in held.replicas if named is None or (r.topic, r.partition) in wanted)
+    topics = [
+        dirs.DescribeLogDirsTopic(
+            name, [dirs.DescribeLogDirsPartition(each.partition, each.size_bytes) for each in group]
+        )
+        for name, group in grouped(shown, lambda each: each.topic).items()
+    ]
+    result = dirs.DescribeLogDirsResult(0, LOG_DIR, topics, usable_bytes=held.disk_free_bytes)
+    return dirs.DescribeLogDirsResponse(results=[result])
+
+
+async def list_reassignments(
+    parts: Parts, request: Request[moves.ListPartitionReassignmentsRequest]
+) -> moves.ListPartitionReassignmentsResponse:
+    """All moves, whoever began them."""
+    state, named = parts.cluster.view.state, request.body.topics
+    assert state is not None
+    wanted = {(each.name, number) for each in named or () for number in each.partition_indexes}
+    by_topic = grouped(state.moving.values(), lambda each: state.topics[each.topic_id].name)
+    topics = [
+        moves.OngoingTopicReassignment(name, shown)
+        for name, group in by_topic.items()
+        if (shown := [_move(p) for p in group if named is None or (name, p.number) in wanted])
+    ]
+    return moves.ListPartitionReassignmentsResponse(topics=topics)
+
+
+def _move(partition: Partition) -> moves.OngoingPartitionReassignment:
+    nodes = all_nodes(partition)
+    return moves.OngoingPartitionReassignment(
+        partition.number, nodes, adding_nodes(partition), nodes[len(partition.replicas) :]
+    )
+
+
+async def alter_reassignments(
+    parts: Parts,
+    request: Request[alter.AlterPartitionReassignmentsRequest],
+) -> alter.AlterPartitionReassignmentsResponse:
+    """Returns when the moves are committed; the copies follow."""
+    topics = []
+    for topic in request.body.topics:
+        results = []
+        for each in topic.partitions:
+            results.append(result := alter.ReassignablePartitionResponse(each.partition_index))
+            async with refusing(result, ErrorCode.INVALID_REPLICA_ASSIGNMENT):
+                if each.replicas is None:
+                    raise invalid("a move is not cancelled: assign the former nodes again")
+                wanted = assignment(topic.name, each.partition_index, each.replicas)
+                if not request.body.allow_replication_factor_change:
+                    _check_same_factor(parts, wanted)
+                call = pb.MovePartitionsRequest(assignments=[wanted])
+                await request.native("MovePartitions", call, pb.MovePartitionsResponse)
+        topics.append(alter.ReassignableTopicResponse(topic.name, results))
+    return alter.AlterPartitionReassignmentsResponse(
+        allow_replication_factor_change=request.body.allow_replication_factor_change,
+        responses=topics,
+    )
+
+
+def _check_same_factor(parts: Parts, wanted: pb.PartitionAssignment) -> None:
+    topic = parts.cluster.view.topic(wanted.topic)
+    partition = parts.cluster.view.partition(topic.topic_id, wanted.partition) if topic else None
+    if partition and len(wanted.node_ids) != len(partition.replicas):
+        raise StreamlogError(
+            Reason.INVALID_REPLICATION_FACTOR,
+            f"the assignment names {len(wanted.node_ids)} nodes, but the partition has"
+            f" {len(partition.replicas)} replicas and the request allows no change of that number",
+        )

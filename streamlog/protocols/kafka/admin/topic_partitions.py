@@ -1,0 +1,100 @@
+"""DescribeTopicPartitions: what Metadata says about topics, in pages (KIP-966). It creates no topic."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import Final
+
+from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.access.entries import ResourceType
+from streamlog.model.errors import StreamlogError
+from streamlog.model.internal_topics import is_internal
+from streamlog.protocols.kafka.admin.entries import invalid
+from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
+from streamlog.protocols.kafka.admin.metadata import Describer, listed_topics
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.authorized_operations import authorized_operations
+from streamlog.protocols.kafka.errors import code_of
+from streamlog.protocols.kafka.messages.describe_topic_partitions import (
+    Cursor,
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponsePartition,
+    DescribeTopicPartitionsResponseTopic,
+)
+from streamlog.protocols.kafka.records.leaders import find_topic
+from streamlog.protocols.kafka.topic_ids import uuid_of
+
+PARTITIONS_MAX: Final = 2_000
+"""The largest page, as in Kafka."""
+
+_Request = Request[DescribeTopicPartitionsRequest]
+_Described = DescribeTopicPartitionsResponseTopic
+
+
+async def describe_topic_partitions(
+    parts: Parts, request: _Request
+) -> DescribeTopicPartitionsResponse:
+    """Topics come in the order of their names. A request that names none asks for all."""
+    body, call, view = request.body, request.call, parts.cluster.view
+    names = {each.name for each in body.topics or listed_topics(view, call.permit)}
+    cursor = body.cursor or Cursor()
+    if cursor.partition_index < 0 or (
+        body.cursor and body.topics and cursor.topic_name not in names
+    ):
+        raise invalid("the cursor must name a topic of the request, and a partition from 0 on")
+    room = max(1, min(body.response_partition_limit, PARTITIONS_MAX))
+    response = DescribeTopicPartitionsResponse(topics=(described := list[_Described]()))
+    pages: list[Topic] = []
+    for name in sorted(each for each in names if each >= cursor.topic_name):
+        await asyncio.sleep(0)
+        try:
+            call.permit.require(name)
+            check_topic_name(name)
+            topic = find_topic(parts, call, name)
+        except StreamlogError as error:
+            described.append(_Described(code_of(error), name))
+            continue
+        first = cursor.partition_index if name == cursor.topic_name else 0
+        page = topic.partitions[first : first + room]
+        if room:
+            pages.append(replace(topic, partitions=page))
+        room -= len(page)
+        if first + len(page) < len(topic.partitions):
+            response.next_cursor = Cursor(name, first + len(page))
+            break
+    await await_elections(parts, pages, ELECTION_WAIT_MS)
+    describer = Describer(parts, request.call.listener)
+    described += [await _described(parts, request, describer, each) for each in pages]
+    return response
+
+
+async def _described(
+    parts: Parts, request: _Request, describer: Describer, page: Topic
+) -> _Described:
+    view, partitions = parts.cluster.view, []
+    error_code, leaders = await describer.leaders(page)
+    for partition, leader_id in leaders:
+        told = describer.partition(partition, leader_id)
+        partitions.append(
+            DescribeTopicPartitionsResponsePartition(
+                partition_index=partition.number,
+                leader_id=leader_id,
+                replica_nodes=told.replica_nodes,
+                isr_nodes=told.isr_nodes,
+                eligible_leader_replicas=(),
+                last_known_elr=(),
+                offline_replicas=told.offline_replicas,
+            )
+        )
+    allowed = authorized_operations(view, request.call, ResourceType.TOPIC, page.name)
+    uuid = uuid_of(view, page.topic_id)
+    return _Described(error_code, page.name, uuid, is_internal(page.name), partitions, allowed)
+
+
+def refused(request: _Request, error: StreamlogError) -> DescribeTopicPartitionsResponse:
+    """Each named topic gets the error."""
+    topics = [_Described(code_of(error), each.name) for each in request.body.topics]
+    return DescribeTopicPartitionsResponse(topics=topics)

@@ -1,0 +1,108 @@
+"""DescribeUserScramCredentials, AlterUserScramCredentials, and DescribeClientQuotas, without which
+Kafka's tool describes no user."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from typing import Final
+
+from streamlog.cluster.metadata.stored_access import entries_to_proto
+from streamlog.model.access import scram
+from streamlog.model.access.checks import check_entry
+from streamlog.model.access.entries import ANY, Quota, User
+from streamlog.protocols.kafka.admin.entries import grouped, invalid, refusing
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages import alter_user_scram_credentials as alter
+from streamlog.protocols.kafka.messages import describe_client_quotas as quotas
+from streamlog.protocols.kafka.messages import describe_user_scram_credentials as describe
+from streamlog.v1.access_service_pb2 import AlterAccessRequest, AlterAccessResponse
+
+_MECHANISMS: Final = {1: scram.SHA_256, 2: scram.SHA_512}
+_NUMBERS: Final = {name: number for number, name in _MECHANISMS.items()}
+_RATES: Final = {
+    "producer_byte_rate": "produce_bytes_per_second",
+    "consumer_byte_rate": "fetch_bytes_per_second",
+}
+_EXACT, _DEFAULT = 0, 1
+"""How a filter of quotas matches; else any name."""
+_Change = alter.ScramCredentialDeletion | alter.ScramCredentialUpsertion
+
+
+async def describe_credentials(
+    parts: Parts, request: Request[describe.DescribeUserScramCredentialsRequest]
+) -> describe.DescribeUserScramCredentialsResponse:
+    """Of the named users, or of all that have a password."""
+    users = {
+        name: user for name, user in parts.cluster.view.policy.users.items() if user.credentials
+    }
+    results = []
+    named = Counter(each.name for each in request.body.users or ())
+    for name in named or sorted(users):
+        results.append(result := describe.DescribeUserScramCredentialsResult(name))
+        if named[name] > 1:
+            result.error_code, result.error_message = ErrorCode.DUPLICATE_RESOURCE, "name it once"
+        elif name in users:
+            result.credential_infos = [
+                describe.CredentialInfo(_NUMBERS[each.mechanism], each.iterations)
+                for each in users[name].credentials
+            ]
+        else:
+            result.error_code = ErrorCode.RESOURCE_NOT_FOUND
+            result.error_message = "no user of this name has a password"
+    return describe.DescribeUserScramCredentialsResponse(results=results)
+
+
+async def alter_credentials(
+    request: Request[alter.AlterUserScramCredentialsRequest],
+) -> alter.AlterUserScramCredentialsResponse:
+    """The first credential creates a user. It outlives its last one, with its ACLs and API keys."""
+    every: list[_Change] = [*request.body.deletions, *request.body.upsertions]
+    results = []
+    for name, changes in grouped(every, lambda each: each.name).items():
+        results.append(result := alter.AlterUserScramCredentialsResult(name))
+        mechanisms = {each.mechanism for each in changes}
+        if not mechanisms <= _MECHANISMS.keys():
+            result.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
+            result.error_message = f"the mechanism must be {' or '.join(_NUMBERS)}"
+        elif len(mechanisms) < len(changes):
+            result.error_code = ErrorCode.DUPLICATE_RESOURCE
+            result.error_message = "name each mechanism of a user once"
+        else:
+            async with refusing(result, ErrorCode.UNACCEPTABLE_CREDENTIAL):
+                user = User(name, tuple(map(_credential, changes)))
+                call = AlterAccessRequest(put=entries_to_proto([user]), merge_credentials=True)
+                await request.native("AlterAccess", call, AlterAccessResponse)
+    return alter.AlterUserScramCredentialsResponse(results=results)
+
+
+def _credential(change: _Change) -> scram.ScramCredential:
+    mechanism = _MECHANISMS[change.mechanism]
+    if isinstance(change, alter.ScramCredentialDeletion):
+        return scram.ScramCredential(mechanism, 0)
+    salted, size = change.salted_password, hashlib.new(scram.MECHANISMS[mechanism]).digest_size
+    if len(salted) != size:
+        raise invalid(f"the salted password has {len(salted)} bytes, it must have {size}")
+    credential = scram.from_salted(mechanism, salted, change.salt, change.iterations)
+    check_entry(User(change.name, (credential,)))  # 0 iterations must not delete.
+    return credential
+
+
+async def describe_quotas(
+    parts: Parts, request: Request[quotas.DescribeClientQuotasRequest]
+) -> quotas.DescribeClientQuotasResponse:
+    """Byte rates of users; there are no other entities."""
+    state, body, entries = parts.cluster.view.state, request.body, []
+    assert state is not None
+    kinds = [each.entity_type for each in body.components]
+    if kinds != ["user"] and (kinds or body.strict):
+        return quotas.DescribeClientQuotasResponse()
+    named = [{_EXACT: each.match, _DEFAULT: ANY}.get(each.match_type) for each in body.components]
+    for quota in state.access.values():
+        if isinstance(quota, Quota) and all(name in (None, quota.user) for name in named):
+            entity = quotas.EntityData("user", None if quota.user == ANY else quota.user)
+            rates = ((key, quota.rates[ours]) for key, ours in _RATES.items())
+            if values := [quotas.ValueData(key, rate) for key, rate in rates if rate]:
+                entries.append(quotas.EntryData([entity], values))
+    return quotas.DescribeClientQuotasResponse(entries=entries)

@@ -1,0 +1,323 @@
+"""One client's connection: its requests begin in order, and are answered in order.
+
+Several Produce requests may be open, so that they wait for their commits together. Any other request
+runs alone, as in Kafka; so a connection holds at most one large answer.
+
+Invariant: a frame is read only after its length and its API were allowed, except within the bounds of
+`look_ahead`. A request that waits for a quota holds none of the node's budgets for longer than a second.
+Invariant: after `close` no request begins and no answer leaves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from replication.ports import CallFailed, Clock, FramedStream, UnaryHandler
+from replication.transport.tasks import TaskOwner, settled
+from streamlog.access.permit import UserPermit
+from streamlog.access.quotas import KEEP_ALIVE_METHODS
+from streamlog.access.session import Session
+from streamlog.model.access.rules import KAFKA_RULES, Callers, Rule, Usage
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.racks import Redirects
+from streamlog.protocols.kafka.api import AnyApi, CloseConnection, Request
+from streamlog.protocols.kafka.codec import Malformed
+from streamlog.protocols.kafka.frames import Frame
+from streamlog.protocols.kafka.groups.reset_audit import ResetAudit
+from streamlog.protocols.kafka.handshake import Handshake
+from streamlog.protocols.kafka.look_ahead import LookAhead
+from streamlog.protocols.kafka.share.state import ShareConsumer
+from streamlog.protocols.kafka.throttle import Throttle
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.error_mapping import to_streamlog_error
+
+SERVICE: Final = "Kafka"
+SMALL_BYTES: Final = 64 << 10
+"""The largest frame of a login. Frames up to this size never wait for the node's budgets."""
+OPEN_REQUESTS_MAX: Final = 128
+ELEMENT_BYTES: Final = 200
+"""What a decoded element and its part of the answer take."""
+IDLE_MS: Final = 600_000
+"""Clients expect this of a broker, and close theirs a minute earlier."""
+HOLD_MS: Final = 10_000
+"""So long a frame may hold bytes of the node that others wait for."""
+_OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"PR": "gRPC", b"GE": "HTTP"}
+"""By their first bytes, which no allowed length begins with."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shared:
+    """By the connections of a node."""
+
+    settings: LiveSettings
+    clock: Clock
+    methods: Mapping[str, tuple[str, UnaryHandler]]
+    """Path and guarded handler of the native unary methods."""
+    counted: Callable[[str], AbstractContextManager[None]]
+    requests: ByteBudget
+    """From before a frame is read until the next may be; Produce has the broker's budget then."""
+    answers: ByteBudget
+    """That clients have not taken yet. While it is overdrawn no Fetch begins."""
+    read_ahead_bytes: Counter[str] = field(default_factory=Counter)
+    """By user: what its throttled connections have read ahead."""
+
+
+@dataclass(slots=True)
+class _Admitted:
+    """A request that may be read, and what its user's quota says about it."""
+
+    api: AnyApi
+    rule: Rule
+    throttle: Throttle | None
+    """None if no quota applies to the request."""
+    over_quota: StreamlogError | None = None
+    record_bytes_max: int | None = None
+
+
+class Connection:
+    """From its first frame to its end."""
+
+    def __init__(
+        self, stream: FramedStream, session: Session, handshake: Handshake, shared: Shared
+    ) -> None:
+        self.call, self.session = stream.call, session
+        self._redirects, self._share_consumer = Redirects(), ShareConsumer()
+        self._stream, self._handshake, self._shared = stream, handshake, shared
+        self._reset_audit = ResetAudit(session.audit_change, shared.clock)
+        self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
+        self._throttle: Throttle | None = None
+        self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
+        self._tasks = TaskOwner(self.close, handles_defects=True)
+        self._last: asyncio.Task[None] | None = None
+        """Of the newest Produce request; it ends after all before it."""
+        self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
+        self._is_handling = False
+        self._user = ""
+        """Whose share of the node's limits the connection counts against."""
+        self._held_since_ms: dict[ByteBudget, float] = {}
+        self._end: BaseException | None = None
+        self._running = asyncio.timeout(None)
+        """Made to expire, which interrupts `run` wherever it waits."""
+
+    async def run(self) -> str:
+        """Returns why the node ended it; nothing when the client did, or it was idle."""
+        try:
+            async with self._running:
+                while (start := await self._frames.next_frame()) is not None:
+                    await self._take(start[0], self._handshake.key_of(start[1]))
+                    if not self._user and self.session.user:
+                        self._claim(self.session.user)
+        except Exception as error:
+            self._end = self._end or error
+        finally:
+            self._end = self._end or CloseConnection()
+            self._frames.discard()
+            await self._tasks.stop()
+        if isinstance(self._end, CloseConnection):
+            return str(self._end)
+        return "" if isinstance(self._end, CallFailed) else to_streamlog_error(self._end).message
+
+    def close(self, why: BaseException) -> None:
+        """The first reason counts."""
+        if self._end is None:
+            self._end = why
+            self._running.reschedule(asyncio.get_running_loop().time())
+
+    def close_if_overdue(self) -> None:
+        """To be called now and then."""
+        now_ms = self._shared.clock.monotonic_ms()
+        login_ms = self._shared.settings.now.handshake_timeout_ms
+        if self.session.must_log_in and now_ms - self._opened_ms > login_ms:
+            self.close(CloseConnection(f"no login within {login_ms} ms (handshake.timeout.ms)"))
+        if now_ms - self._active_ms > IDLE_MS and not self._is_handling:
+            self.close(CloseConnection())
+        for budget, since_ms in self._held_since_ms.items():
+            if now_ms - since_ms > HOLD_MS and budget.has_waiters:
+                self.close(CloseConnection(f"it held memory that others need for {HOLD_MS} ms"))
+
+    def _claim(self, user: str) -> None:
+        self._user = user
+        if not self._stream.claim(user):
+            raise CloseConnection(f"{user} has used up its share of open.connections")
+
+    async def _take(self, size: int, key: int) -> None:
+        """Returns when the next frame may be read."""
+        admitted = await self._admitted(size, key)
+        api, usage, throttle = admitted.api, admitted.rule.usage, admitted.throttle
+        overlaps = usage is Usage.PRODUCE
+        cost = max(size, self._open.limit // OPEN_REQUESTS_MAX)
+        if overlaps:
+            if throttle is not None:
+                self._is_handling = True
+                admitted.over_quota = await throttle.admit_produce(size)
+                self._is_handling = False
+            await self._open.take(cost)
+        elif self._last is not None:
+            await settled(self._last)
+        if usage is Usage.FETCH:
+            await self._shared.answers.take(0, self._user)
+        if size > SMALL_BYTES:
+            await self._shared.requests.take(size, self._user)
+        with self._holding(self._shared.requests, size):
+            try:
+                frame = self._handshake.decoded(api, await self._frames.receive())
+            except Malformed as error:
+                raise CloseConnection(f"malformed {api.name} request: {error}") from None
+            if overlaps:
+                begun = asyncio.Event()
+                work = self._overlap(admitted, frame, cost, self._last, begun.set)
+                self._last = self._tasks.start(work, api.name)
+                await begun.wait()
+                return
+            self._is_handling = True
+            if throttle is not None:
+                has_turn = await throttle.admit(usage, frame.body)
+                rate = throttle.quotas.rate(Usage.FETCH)
+                admitted.record_bytes_max = (rate or None) if has_turn else 0
+            answer = await self._handle(admitted, frame, lambda: None)
+            self._is_handling = False
+        await self._send(admitted.rule, answer)
+        if self._handshake.refusal:
+            raise CloseConnection(self._handshake.refusal)
+        await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
+
+    async def _admitted(self, size: int, key: int) -> _Admitted:
+        if other := _OTHER_PROTOCOLS.get(size.to_bytes(4)[:2]):
+            raise CloseConnection(f"the client speaks {other}, and this listener does not")
+        if (api := self._handshake.apis.get(key)) is None:
+            raise CloseConnection(f"no API with the key {key} is served")
+        rule, size_max = KAFKA_RULES[api.name], SMALL_BYTES
+        if rule.callers is not Callers.ANYBODY:
+            if self._handshake.mechanism:
+                raise CloseConnection(f"{api.name} in the middle of a login")
+            await self.session.admit(f"/{SERVICE}/{api.name}")
+            size_max += self._shared.settings.now.message_bytes
+        if size > size_max:
+            setting = " (message.bytes)" if size_max > SMALL_BYTES else ""
+            raise CloseConnection(
+                f"{api.name} of {size} bytes, at most {size_max} are taken{setting}"
+            )
+        if rule.callers is Callers.ANYBODY or not self.session.has_quota:
+            return _Admitted(api, rule, None)
+        if self._throttle is None:
+            keys = {key for key, each in self._handshake.apis.items() if _keeps_alive(each)}
+            self._throttle = Throttle(self.session.quotas(), self._frames, keys, self._shared.clock)
+        if _keeps_alive(api):
+            self._throttle.has_member = True
+            return _Admitted(api, rule, None)
+        return _Admitted(api, rule, self._throttle)
+
+    async def _overlap(
+        self,
+        admitted: _Admitted,
+        frame: Frame,
+        cost: int,
+        before: asyncio.Task[None] | None,
+        let_next_begin: Callable[[], None],
+    ) -> None:
+        decoded = frame.elements * ELEMENT_BYTES
+        self._open.overdraw(decoded)
+        try:
+            answer = await self._handle(admitted, frame, let_next_begin)
+            let_next_begin()
+            if before is not None:
+                await settled(before)
+            await self._send(admitted.rule, answer)
+        except Exception as error:
+            self.close(error)  # Now: the next answer must not leave in the place of this one.
+        self._open.give(cost + decoded)
+
+    async def _handle(
+        self, admitted: _Admitted, frame: Frame, let_next_begin: Callable[[], None]
+    ) -> bytes | None:
+        api, rule = admitted.api, admitted.rule
+        self._check_open()
+        if rule.callers is not Callers.ANYBODY:
+            self.session.verify()
+        call = self.session.call(f"/{SERVICE}/{api.name}", rule, frame.client_id)
+        software, methods = self._handshake.software, self._shared.methods
+        request = Request(
+            frame.body,
+            frame.version,
+            call,
+            software,
+            let_next_begin,
+            self._redirects,
+            self._share_consumer,
+            self._reset_audit,
+            methods,
+            admitted.over_quota,
+            admitted.record_bytes_max,
+        )
+        try:
+            with self._shared.counted(call.method[1:]):
+                try:
+                    if isinstance(call.permit, UserPermit):
+                        call.permit.check_request(frame.body)
+                    response = await api.handler(request)
+                except CloseConnection as error:
+                    self.close(error)
+                    return None
+                except Exception as error:
+                    raise to_streamlog_error(error) from None
+        except StreamlogError as error:
+            if api.refused is None:
+                raise
+            response = api.refused(request, error)
+        if admitted.throttle is not None:
+            return _throttled_answer(admitted, frame, response, request.pause_ms)
+        return None if response is None else frame.answer(response)
+
+    async def _send(self, rule: Rule, answer: bytes | None) -> None:
+        self._active_ms = self._shared.clock.monotonic_ms()
+        if answer is None:
+            return
+        if len(answer) > SMALL_BYTES:
+            self._shared.answers.overdraw(len(answer), self._user)
+        with self._holding(self._shared.answers, len(answer)):
+            if rule.usage is Usage.FETCH:
+                self.session.verify()  # A long poll may outlast a token.
+            self._check_open()
+            await self._stream.send(answer)
+
+    @contextmanager
+    def _holding(self, budget: ByteBudget, size: int) -> Iterator[None]:
+        """Gives back what a frame that is not small has taken."""
+        user = self._user
+        if size > SMALL_BYTES:
+            self._held_since_ms[budget] = self._shared.clock.monotonic_ms()
+        try:
+            yield
+        finally:
+            if self._held_since_ms.pop(budget, None) is not None:
+                budget.give(size, user)
+
+    def _check_open(self) -> None:
+        if self._end is not None:
+            raise CloseConnection
+
+
+def _keeps_alive(api: AnyApi) -> bool:
+    return f"/{SERVICE}/{api.name}" in KEEP_ALIVE_METHODS
+
+
+def _throttled_answer(
+    admitted: _Admitted, frame: Frame, response: Any, least_pause_ms: int
+) -> bytes | None:
+    """Charge the records of a response, and tell the client how long to pause."""
+    throttle, usage = admitted.throttle, admitted.rule.usage
+    assert throttle is not None
+    if usage is Usage.FETCH:
+        partitions = (each for topic in response.responses for each in topic.partitions)
+        if size_bytes := sum(len(each.records or b"") for each in partitions):
+            throttle.charge(usage, size_bytes)
+    pause_ms = max(throttle.pause_ms(usage), least_pause_ms)
+    if hasattr(response, "throttle_time_ms"):
+        response.throttle_time_ms = pause_ms
+    return None if response is None else frame.answer(response)

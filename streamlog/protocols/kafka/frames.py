@@ -1,0 +1,99 @@
+"""The headers of requests and responses. On TCP an int32 length goes before each frame.
+
+| request | response |
+|---|---|
+| int16 key, int16 version, int32 correlation id | int32 correlation id |
+| client id: int16 length (-1: none), UTF-8 | |
+| in flexible versions: tagged fields | the same, but never for ApiVersions |
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.protocols.kafka.codec import Malformed, Message, Reader, encode
+from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
+from streamlog.protocols.kafka.messages.produce import ProduceRequest
+from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateResponse
+
+CLIENT_ID_BYTES_MAX: Final = 255
+"""The rest is dropped."""
+PRODUCE_START_BYTES: Final = 33 << 10
+"""Enough for the longest client id, and for what `produce_terms` reads behind it."""
+_HEADER: Final = struct.Struct(">hhih")
+_TERMS: Final = struct.Struct(">hi")
+_TRANSACTIONAL_ID_SINCE: Final = 3
+
+
+@dataclass(slots=True)
+class Frame:
+    """A request, decoded."""
+
+    version: int
+    correlation_id: int
+    client_id: str
+    body: Message
+    elements: int
+
+    @classmethod
+    def decoded(cls, kind: type[Message], data: bytes) -> Frame:
+        """Raises Malformed. Only ApiVersions may have a version that is not served (KIP-511)."""
+        reader = Reader(data)
+        _, version, correlation_id, size = _HEADER.unpack(reader.take(_HEADER.size))
+        client_id = reader.take(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
+        if version not in kind.VERSIONS:
+            if kind is ApiVersionsRequest:
+                return cls(version, correlation_id, client_id, kind(), 0)
+            raise Malformed(
+                f"version {version}; {kind.VERSIONS[0]} to {kind.VERSIONS[-1]} are served"
+            )
+        if version in kind.FLEXIBLE:
+            reader.skip_tagged_fields()
+        body = reader.message(kind, version)
+        return cls(version, correlation_id, client_id, body, reader.elements)
+
+    def answer(self, response: Message) -> bytes | None:
+        """The frame of its response."""
+        version = self.version if self.version in response.VERSIONS else 0
+        has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
+        header = self.correlation_id.to_bytes(4, signed=True) + bytes(has_tags)
+        return encode(response, version, header)
+
+
+def produce_terms(start: bytes) -> tuple[int, int]:
+    """Return `acks` and `timeout_ms` from the start of a Produce frame, or (-1, 0) if it has none."""
+    reader = Reader(start)
+    try:
+        _, version, _, size = _HEADER.unpack(reader.take(_HEADER.size))
+        reader.take(max(size, 0))
+        if version in ProduceRequest.FLEXIBLE:
+            reader.skip_tagged_fields()
+            id_size = reader.varint() - 1
+        elif version < _TRANSACTIONAL_ID_SINCE:
+            id_size = 0
+        else:
+            id_size = int.from_bytes(reader.take(2), signed=True)
+        reader.take(max(id_size, 0))  # The transactional id.
+        acks, timeout_ms = _TERMS.unpack(reader.take(_TERMS.size))
+    except Malformed:
+        return -1, 0
+    return acks, timeout_ms
+
+
+class BareToken(Frame):
+    """A SASL token after SaslHandshake 0. Both sides send tokens as frames without any header."""
+
+    __slots__ = ()
+
+    def answer(self, response: Message) -> bytes | None:
+        """A refusal has no frame: the connection is closed."""
+        assert isinstance(response, SaslAuthenticateResponse)
+        return None if response.error_code else response.auth_bytes
+
+
+def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:
+    """As a client makes it."""
+    header = _HEADER.pack(body.KEY, version, correlation_id, len(client_id)) + client_id
+    return encode(body, version, header + bytes(version in body.FLEXIBLE))

@@ -1,0 +1,153 @@
+"""ListGroups, DescribeGroups and DeleteGroups, of groups of every kind."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from consumer_groups.coordinator.classic import ClassicPhase, classic_phase
+from consumer_groups.coordinator.queries import GroupPhase, group_phase
+from consumer_groups.coordinator.state import Group
+from consumer_groups.types import GroupName
+from replication.errors import ReplicationError
+from replication.raft.effects import Role
+from streamlog.model.access.entries import ResourceType
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.authorized_operations import authorized_operations
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.groups.embedded import CONSUMER, as_embedded
+from streamlog.protocols.kafka.messages.delete_groups import (
+    DeletableGroupResult,
+    DeleteGroupsRequest,
+    DeleteGroupsResponse,
+)
+from streamlog.protocols.kafka.messages.describe_groups import (
+    DescribedGroup,
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
+from streamlog.protocols.kafka.messages.list_groups import (
+    ListedGroup,
+    ListGroupsRequest,
+    ListGroupsResponse,
+)
+from streamlog.protocols.kafka.share.administration import ShareGroups
+from streamlog.v1 import group_service_pb2 as pb
+
+NOT_FOUND_SINCE: Final = 6
+"""Older versions of DescribeGroups describe an unknown group as dead, without an error."""
+
+
+async def list_groups(
+    parts: Parts, share_groups: ShareGroups, request: Request[ListGroupsRequest]
+) -> ListGroupsResponse:
+    """Those that this node coordinates; clients ask every node."""
+    states = {each.lower() for each in request.body.states_filter}
+    types = {each.lower() for each in request.body.types_filter}
+    listed: list[ListedGroup] = []
+    for coordinator in parts.groups.coordinators():
+        if coordinator.group.role is not Role.LEADER:
+            continue
+        try:
+            groups = await coordinator.read(lambda state: state.groups)
+        except (ReplicationError, StreamlogError):
+            return ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        listed += map(_listed, groups.values())
+    shown = [
+        each
+        for each in (*listed, *share_groups.listed(types))
+        if (not states or each.group_state.lower() in states)
+        and (not types or each.group_type in types)
+        and request.call.permit.allows(each.group_id)
+    ]
+    return ListGroupsResponse(groups=shown)
+
+
+def _listed(group: Group) -> ListedGroup:
+    """One that never had a member is classic, and has no protocol type."""
+    if group.protocol_type or not group.assignor:
+        return ListedGroup(group.name, group.protocol_type, classic_phase(group).value, "classic")
+    return ListedGroup(group.name, CONSUMER, group_phase(group).name.title(), CONSUMER)
+
+
+async def describe(parts: Parts, request: Request[DescribeGroupsRequest]) -> DescribeGroupsResponse:
+    """Each group once."""
+    names = map(GroupName, dict.fromkeys(request.body.groups))
+    return DescribeGroupsResponse(groups=[await _describe(parts, request, n) for n in names])
+
+
+async def _describe(
+    parts: Parts, request: Request[DescribeGroupsRequest], name: GroupName
+) -> DescribedGroup:
+    await asyncio.sleep(0)  # A request may have thousands of groups.
+    try:
+        request.call.permit.require(name)
+        group = await parts.broker.group_coordinators.call(
+            name, lambda at: at.read(lambda state: state.groups.get(name))
+        )
+    except StreamlogError as error:
+        return DescribedGroup(code_of(error, coordinator=True), group_id=name)
+    if group is None and request.version >= NOT_FOUND_SINCE:
+        why = f"no consumer group is named {name!r}"
+        return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, why, name, "Dead")
+    answer = _described(group) if group else DescribedGroup(group_id=name, group_state="Dead")
+    if request.body.include_authorized_operations:
+        view, call = parts.cluster.view, request.call
+        answer.authorized_operations = authorized_operations(view, call, ResourceType.GROUP, name)
+    return answer
+
+
+def _described(group: Group) -> DescribedGroup:
+    """Protocol, metadata and assignments are told of a stable group only."""
+    stable, members = group_phase(group) is GroupPhase.STABLE, []
+    for member in group.in_order():
+        info, embedded = member.info, (b"", b"")
+        if stable and group.protocol_type:
+            embedded = member.metadata_of(group.assignor), member.assignment
+        elif stable:
+            embedded = as_embedded(group, member)
+        members.append(
+            DescribedGroupMember(
+                info.member_id,
+                info.instance_id or None,
+                info.client_id,
+                info.client_host,
+                *embedded,
+            )
+        )
+    return DescribedGroup(
+        group_id=group.name,
+        group_state=(ClassicPhase.STABLE if stable else classic_phase(group)).value,
+        protocol_type=_listed(group).protocol_type,
+        protocol_data=group.assignor if stable else "",
+        members=members,
+    )
+
+
+async def delete(
+    share_groups: ShareGroups, request: Request[DeleteGroupsRequest]
+) -> DeleteGroupsResponse:
+    """Delete each group once, with its offsets. If no consumer group has the name, a share group may."""
+    results = [DeletableGroupResult(name) for name in dict.fromkeys(request.body.groups_names)]
+    for result in results:
+        await asyncio.sleep(0)
+        try:
+            await _delete(share_groups, request, result.group_id)
+        except StreamlogError as error:
+            result.error_code = code_of(error, coordinator=True)
+    return DeleteGroupsResponse(results=results)
+
+
+async def _delete(
+    share_groups: ShareGroups, request: Request[DeleteGroupsRequest], name: str
+) -> None:
+    try:
+        await request.native(
+            "DeleteGroup", pb.DeleteGroupRequest(group=name), pb.DeleteGroupResponse
+        )
+    except StreamlogError as error:
+        if error.reason is not Reason.UNKNOWN_GROUP:
+            raise
+        await share_groups.delete(request, name)

@@ -1,0 +1,91 @@
+"""ConsumerGroupDescribe: groups whose coordinator assigns, with native members and Kafka's alike."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from itertools import groupby
+
+from consumer_groups.coordinator import state
+from consumer_groups.coordinator.draft import known_group
+from consumer_groups.coordinator.queries import group_phase
+from consumer_groups.types import GroupName, TopicPartition
+from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import ResourceType
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.authorized_operations import authorized_operations
+from streamlog.protocols.kafka.errors import code_of
+from streamlog.protocols.kafka.groups.consumer_heartbeat import ASSIGNORS, AWAY
+from streamlog.protocols.kafka.messages.consumer_group_describe import (
+    Assignment,
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+    DescribedGroup,
+    Member,
+    TopicPartitions,
+)
+from streamlog.protocols.kafka.topic_ids import uuid_of
+
+
+async def consumer_describe(
+    parts: Parts, request: Request[ConsumerGroupDescribeRequest]
+) -> ConsumerGroupDescribeResponse:
+    """After GROUP_ID_NOT_FOUND clients ask DescribeGroups."""
+    view, call, groups = parts.cluster.view, request.call, []
+    for name in dict.fromkeys(request.body.group_ids):
+        try:
+            call.permit.require(name)
+            group = await _described(parts, GroupName(name))
+        except StreamlogError as error:
+            group = DescribedGroup(code_of(error, coordinator=True), error.message, name)
+        if request.body.include_authorized_operations and not group.error_code:
+            group.authorized_operations = authorized_operations(
+                view, call, ResourceType.GROUP, name
+            )
+        groups.append(group)
+        await asyncio.sleep(0)  # A refusal waits for nothing.
+    return ConsumerGroupDescribeResponse(groups=groups)
+
+
+async def _described(parts: Parts, name: GroupName) -> DescribedGroup:
+    group = await parts.broker.group_coordinators.call(
+        name, lambda at: at.read(lambda state: known_group(state, name))
+    )
+    if not group.assignor or group.protocol_type:
+        raise StreamlogError(Reason.UNKNOWN_GROUP, f"group {name} is a classic group")
+    return DescribedGroup(
+        group_id=name,
+        group_state=group_phase(group).name.capitalize(),
+        group_epoch=group.epoch,
+        assignment_epoch=group.target_epoch,
+        assignor_name={ours: name for name, ours in ASSIGNORS.items()}[group.assignor],
+        members=[_member(parts.cluster.view, member) for member in group.in_order()],
+    )
+
+
+def _member(view: ClusterView, member: state.Member) -> Member:
+    info, poller = member.info, member.poller
+    subscription = (poller or info).subscription
+    return Member(
+        member_id=info.member_id,
+        instance_id=info.instance_id or None,
+        member_epoch=AWAY if poller and poller.away else (poller or member).epoch,
+        client_id=info.client_id,
+        client_host=info.client_host,
+        subscribed_topic_names=subscription.topics,
+        subscribed_topic_regex=subscription.pattern,
+        assignment=_assignment(view, member.owned),
+        target_assignment=_assignment(view, member.target),
+        member_type=1,  # Not classic.
+    )
+
+
+def _assignment(view: ClusterView, partitions: Iterable[TopicPartition]) -> Assignment:
+    return Assignment(
+        [
+            TopicPartitions(uuid_of(view, topic_id), topic.name, [p.partition for p in run])
+            for topic_id, run in groupby(sorted(partitions), lambda p: p.topic_id)
+            if (topic := view.topic_by_id(topic_id)) is not None
+        ]
+    )

@@ -1,0 +1,264 @@
+"""ConsumerGroupHeartbeat (KIP-848): fills in what a request leaves out, and makes a Poll of it."""
+
+from __future__ import annotations
+
+import logging
+import re
+from contextlib import suppress
+from dataclasses import replace
+from itertools import groupby
+from typing import Final
+
+from consumer_groups.commands import Leave, Poll
+from consumer_groups.coordinator.draft import known_member
+from consumer_groups.coordinator.state import Member
+from consumer_groups.errors import GroupError
+from consumer_groups.limits import (
+    REBALANCE_TIMEOUT_MS_MAX,
+    REBALANCE_TIMEOUT_MS_MIN,
+    TOPICS_PER_SUBSCRIPTION_MAX,
+)
+from consumer_groups.patterns import compile_pattern
+from consumer_groups.responses import Polled
+from consumer_groups.types import (
+    Epoch,
+    GroupName,
+    InstanceId,
+    MemberId,
+    MemberInfo,
+    PartitionNumber,
+    Poller,
+    Subscription,
+    TopicCatalog,
+    TopicId,
+    TopicPartition,
+)
+from replication.ports import Permit
+from streamlog.access.audit import address_of
+from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.groups.catalogs import same_topics
+from streamlog.groups.codec import heartbeat_interval_ms
+from streamlog.groups.coordinator import GroupCoordinator
+from streamlog.model.cluster_version import KAFKA, version_needed
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.log_limit import LogLimit
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.groups.classic import printable
+from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
+    Assignment,
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    TopicPartitions,
+)
+from streamlog.protocols.kafka.topic_ids import topic_id_of, uuid_of
+
+JOIN, LEAVE, AWAY = 0, -1, -2
+"""Member epochs."""
+ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}
+"""Kafka's names, and ours."""
+SETTLED_INTERVAL_MS: Final = 1_000
+UNSETTLED_INTERVAL_MS: Final = 100
+INTERVAL_MS_PER_MEMBER: Final = 5
+"""At least: a group sends some 200 heartbeats a second at most."""
+PATTERNS_MAX: Final = 256
+"""Whose matches are remembered."""
+
+_ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
+"""librdkafka sends `(^a.*)|(^b.*)`; a pattern matches whole names anyway."""
+_CODES: Final = {
+    Reason.STALE_MEMBER_EPOCH: ErrorCode.FENCED_MEMBER_EPOCH,
+    Reason.UNKNOWN_ASSIGNOR: ErrorCode.UNSUPPORTED_ASSIGNOR,
+    Reason.INVALID_PATTERN: ErrorCode.INVALID_REGULAR_EXPRESSION,
+}
+_LOGGED: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
+"""They say little without their text, which librdkafka drops."""
+_LOG = logging.getLogger(__name__)
+
+Heartbeat = Request[ConsumerGroupHeartbeatRequest]
+
+
+class ConsumerHeartbeats:
+    """Of one node."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._catalog = TopicCatalog.of(0, ())
+        self._matches: dict[str, list[str]] = {}
+        """Names in `_catalog`, by pattern."""
+
+    async def handle(self, request: Heartbeat) -> ConsumerGroupHeartbeatResponse:
+        """Answered when all that it rests on is committed."""
+        body, state = request.body, self._parts.cluster.view.state
+        if state is not None and state.cluster_version < KAFKA:
+            raise StreamlogError(
+                Reason.INVALID_REQUEST,
+                version_needed(
+                    "members with group.protocol=consumer", KAFKA, state.cluster_version
+                ),
+            )
+        _check(body)
+        if request.version == 0 and body.member_epoch == JOIN and not body.member_id:
+            body.member_id = f"{self._parts.random.getrandbits(128):032x}"
+        work = self._leave if body.member_epoch < JOIN else self._poll
+        return await self._parts.broker.group_coordinators.call(
+            body.group_id, lambda at: work(at, request)
+        )
+
+    def refused(self, request: Heartbeat, error: StreamlogError) -> ConsumerGroupHeartbeatResponse:
+        """See Api."""
+        code = _CODES.get(error.reason) or code_of(error, coordinator=True)
+        if code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN:
+            code = ErrorCode.UNRELEASED_INSTANCE_ID
+        call, reason = request.call, error.message
+        if code in _LOGGED and self._log_limit.allows(address_of(call), reason):
+            group = printable(request.body.group_id)
+            _LOG.warning(
+                "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
+            )
+        return ConsumerGroupHeartbeatResponse(error_code=code, error_message=error.message)
+
+    async def _leave(
+        self, at: GroupCoordinator, request: Heartbeat
+    ) -> ConsumerGroupHeartbeatResponse:
+        body, now_ms = request.body, self._parts.clock.wall_ms()
+        name, info = GroupName(body.group_id), (await _member(at, body)).info
+        if body.member_epoch == AWAY and info.instance_id:
+            catalog = self._parts.groups.catalogs.current()
+            await at.poll(Poll(name, info, Subscription(), catalog, now_ms, away=True))
+        else:
+            await at.execute(Leave(name, info.member_id, now_ms))
+        return ConsumerGroupHeartbeatResponse(
+            member_id=body.member_id, member_epoch=body.member_epoch
+        )
+
+    async def _poll(
+        self, at: GroupCoordinator, request: Heartbeat
+    ) -> ConsumerGroupHeartbeatResponse:
+        body, parts = request.body, self._parts
+        if body.member_epoch == JOIN:
+            info, poller = _newcomer(request), Poller()
+        else:
+            member = await _member(at, body)
+            info, poller = member.info, member.poller or Poller()
+        names, pattern = body.subscribed_topic_names, body.subscribed_topic_regex
+        wanted = Subscription.to(
+            *(poller.subscription.topics if names is None else names),
+            pattern=poller.subscription.pattern if pattern is None else pattern,
+        )
+        timeout_ms = body.rebalance_timeout_ms
+        timeout_ms = info.rebalance_timeout_ms if timeout_ms < 0 else timeout_ms
+        catalog = parts.groups.catalogs.current()
+        info = replace(
+            info,
+            subscription=self._readable(wanted, catalog, request.call.permit),
+            assignor=ASSIGNORS.get(body.server_assignor or "", info.assignor),
+            session_timeout_ms=parts.settings.now.groups_consumer_session_timeout_ms,
+            rebalance_timeout_ms=min(
+                max(timeout_ms, REBALANCE_TIMEOUT_MS_MIN), REBALANCE_TIMEOUT_MS_MAX
+            ),
+        )
+        name, epoch = GroupName(body.group_id), Epoch(body.member_epoch)
+        owned, now_ms = self._owned(body), parts.clock.wall_ms()
+        user = request.call.principal.user
+        polled = await at.poll(
+            Poll(name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch, user=user)
+        )
+        is_known = polled.settled and polled.member_epoch == epoch and owned is None
+        return ConsumerGroupHeartbeatResponse(
+            member_id=body.member_id,
+            member_epoch=polled.member_epoch,
+            heartbeat_interval_ms=_interval_ms(polled, info),
+            assignment=None if is_known else self._assignment(polled),
+        )
+
+    def _readable(
+        self, wanted: Subscription, catalog: TopicCatalog, permit: Permit
+    ) -> Subscription:
+        """By name only, so that each member's pattern comes to the topics of its own user."""
+        for name in wanted.topics:
+            permit.require(name)
+        matches = self._matching(wanted.pattern, catalog) if wanted.pattern else ()
+        found = Subscription.to(*wanted.topics, *filter(permit.allows, matches))
+        if len(found.topics) > TOPICS_PER_SUBSCRIPTION_MAX:
+            raise StreamlogError(
+                Reason.TOO_MANY_TOPICS,
+                f"the subscription comes to {len(found.topics)} topics, at most"
+                f" {TOPICS_PER_SUBSCRIPTION_MAX} are allowed: divide them among several consumers",
+            )
+        return found
+
+    def _matching(self, text: str, catalog: TopicCatalog) -> list[str]:
+        if not same_topics(catalog, self._catalog) or len(self._matches) >= PATTERNS_MAX:
+            self._catalog, self._matches = catalog, {}
+        if text not in self._matches:
+            pattern = compile_pattern(_ANCHORS.sub("", text))
+            self._matches[text] = list(filter(pattern.matches, catalog.by_name))
+        return self._matches[text]
+
+    def _owned(self, body: ConsumerGroupHeartbeatRequest) -> frozenset[TopicPartition] | None:
+        if body.topic_partitions is None:
+            return None
+        return frozenset(
+            TopicPartition(TopicId(topic_id), PartitionNumber(number))
+            for each in body.topic_partitions
+            if (topic_id := topic_id_of(self._parts.cluster.view, each.topic_id)) is not None
+            for number in each.partitions
+        )
+
+    def _assignment(self, polled: Polled) -> Assignment:
+        view, runs = self._parts.cluster.view, groupby(polled.assigned, lambda p: p.topic_id)
+        return Assignment(
+            [TopicPartitions(uuid_of(view, key), [p.partition for p in run]) for key, run in runs]
+        )
+
+
+def _check(body: ConsumerGroupHeartbeatRequest) -> None:
+    if body.member_epoch < AWAY:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST, f"member epoch {body.member_epoch} is below {AWAY}"
+        )
+    subscribes = body.subscribed_topic_names is not None or body.subscribed_topic_regex is not None
+    may_join = subscribes and body.rebalance_timeout_ms >= 0 and not body.topic_partitions
+    if body.member_epoch == JOIN and not may_join:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            "a member that joins (epoch 0) must own nothing, name topics or a regex, and give a"
+            " rebalance timeout",
+        )
+    if body.server_assignor and body.server_assignor not in ASSIGNORS:
+        raise StreamlogError(
+            Reason.UNKNOWN_ASSIGNOR,
+            f"group.remote.assignor {body.server_assignor[:64]!a} is none of {', '.join(ASSIGNORS)}",
+        )
+    for name in body.subscribed_topic_names or ():
+        check_topic_name(name)
+
+
+async def _member(at: GroupCoordinator, body: ConsumerGroupHeartbeatRequest) -> Member:
+    """That a member is unknown may be said only by who provably leads."""
+    name, member_id = GroupName(body.group_id), MemberId(body.member_id)
+    with suppress(GroupError):
+        return known_member(at.state, name, member_id)
+    state = await at.read(lambda state: state)
+    group, instance_id = state.groups.get(name), InstanceId(body.instance_id or "")
+    if group is not None and (holder := group.instances.get(instance_id, member_id)) != member_id:
+        raise StreamlogError(
+            Reason.INSTANCE_ID_IN_USE,
+            f"member {holder} has taken over instance id {instance_id}: instance ids must differ",
+        )
+    return known_member(state, name, member_id)
+
+
+def _newcomer(request: Heartbeat) -> MemberInfo:
+    body, call = request.body, request.call
+    client_id, host = printable(call.client_id), printable(call.peer)
+    instance_id = InstanceId(body.instance_id or "")
+    return MemberInfo(MemberId(body.member_id), Subscription(), instance_id, client_id, host)
+
+
+def _interval_ms(polled: Polled, info: MemberInfo) -> int:
+    least_ms = SETTLED_INTERVAL_MS if polled.settled else UNSETTLED_INTERVAL_MS
+    wanted_ms = max(least_ms, INTERVAL_MS_PER_MEMBER * polled.member_count)
+    return min(wanted_ms, heartbeat_interval_ms(info.session_timeout_ms))

@@ -1,0 +1,85 @@
+"""What members of the protocol type "consumer" embed in their messages.
+
+It is read to show who has what, and to keep the offsets of subscribed topics. Members get each other's
+bytes as they came, readable or not. Every version begins as version 0 does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from consumer_groups.coordinator.state import Group, Member
+from consumer_groups.limits import NAME_CHARACTERS_MAX, TOPICS_PER_GROUP_MAX
+from consumer_groups.types import (
+    ClassicAssignment,
+    MemberId,
+    PartitionNumber,
+    Subscription,
+    TopicCatalog,
+    TopicPartition,
+)
+from replication.ports import Permit
+from streamlog.protocols.kafka.codec import Malformed, Reader, decode, encode
+from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
+    ConsumerProtocolAssignment,
+)
+from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
+    TopicPartition as AssignedTopic,
+)
+from streamlog.protocols.kafka.messages.consumer_protocol_subscription import (
+    ConsumerProtocolSubscription,
+)
+from streamlog.protocols.kafka.messages.join_group import JoinGroupRequest
+from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequestAssignment
+
+CONSUMER: Final = "consumer"
+_VERSION: Final = bytes(2)
+
+
+def subscription_of(body: JoinGroupRequest, permit: Permit) -> Subscription:
+    """Without topics that the user may not read: a description would tell whether they exist."""
+    if body.protocol_type != CONSUMER or not body.protocols:
+        return Subscription()
+    try:
+        topics = decode(
+            ConsumerProtocolSubscription, 0, body.protocols[0].metadata, len(_VERSION)
+        ).topics
+    except Malformed:
+        return Subscription()
+    if len(topics) > TOPICS_PER_GROUP_MAX:
+        return Subscription()
+    names = (name for name in topics if len(name) <= NAME_CHARACTERS_MAX and name.isprintable())
+    return Subscription.to(*filter(permit.allows, names))
+
+
+def assignments_of(
+    sent: Iterable[SyncGroupRequestAssignment], catalog: TopicCatalog
+) -> Iterator[ClassicAssignment]:
+    """One reader reads all, so that they share its bound on elements."""
+    reader = Reader(b"")
+    for each in sent:
+        reader.data, reader.at = each.assignment, len(_VERSION)
+        try:
+            topics = reader.message(ConsumerProtocolAssignment, 0).assigned_partitions
+        except Malformed:
+            topics = ()
+        partitions = {
+            TopicPartition(view.topic_id, PartitionNumber(number))
+            for topic in topics
+            if (view := catalog.by_name.get(topic.topic))
+            for number in topic.partitions
+            if 0 <= number < view.partition_count
+        }
+        yield ClassicAssignment(MemberId(each.member_id), each.assignment, (*sorted(partitions),))
+
+
+def as_embedded(group: Group, member: Member) -> tuple[bytes, bytes]:
+    """Metadata and assignment of a member that is not classic, for tools that know no other kind."""
+    numbers: dict[str, list[int]] = {}
+    for topic_id, number in sorted(member.owned):
+        if view := group.topics.get(topic_id):
+            numbers.setdefault(view.name, []).append(number)
+    assignment = ConsumerProtocolAssignment([AssignedTopic(*each) for each in numbers.items()])
+    subscription = ConsumerProtocolSubscription(member.info.subscription.topics)
+    return encode(subscription, 0, _VERSION), encode(assignment, 0, _VERSION)

@@ -1,0 +1,172 @@
+"""OffsetCommit and OffsetDelete. A partition that is refused does not hold up the others."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from consumer_groups.commands import ClassicCommit, CommitOffsets, OffsetToCommit
+from consumer_groups.limits import METADATA_BYTES_MAX, POSITION_MAX
+from consumer_groups.types import (
+    NO_POSITION_TERM,
+    CommittedOffset,
+    PartitionNumber,
+    TopicId,
+    TopicPartition,
+)
+from replication.ports import Call
+from streamlog.groups import classic
+from streamlog.groups.codec import to_partitions
+from streamlog.groups.coordinator import GroupCoordinator
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import is_internal
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.groups.classic import caller_of
+from streamlog.protocols.kafka.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+)
+from streamlog.protocols.kafka.messages.offset_delete import (
+    OffsetDeleteRequest,
+    OffsetDeleteResponse,
+    OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+)
+from streamlog.v1 import group_service_pb2 as pb
+
+LOAD_WAIT_MS: Final = 5_000
+LOAD_CHECK_MS: Final = 50
+
+
+def find_partitions(
+    parts: Parts, call: Call, name: str, numbers: list[int]
+) -> dict[int, TopicPartition | ErrorCode]:
+    """By number, each once: the partition, or why the caller can not have it."""
+    try:
+        call.permit.require(name)
+    except StreamlogError as error:
+        return dict.fromkeys(numbers, code_of(error))
+    topic = None if is_internal(name) else parts.cluster.view.topic(name)
+    return {
+        number: TopicPartition(TopicId(topic.topic_id), PartitionNumber(number))
+        if topic is not None and 0 <= number < len(topic.partitions)
+        else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        for number in numbers
+    }
+
+
+async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
+    """Of a partition that is named twice, the last offset counts. Any offset is accepted."""
+    await _until_loaded(parts, request.body.group_id)
+    offsets: dict[TopicPartition, OffsetToCommit] = {}
+    given: dict[tuple[str, int], int] = {}
+    refused: dict[tuple[str, int], ErrorCode] = {}
+    for topic in request.body.topics:
+        named = {each.partition_index: each for each in topic.partitions}
+        for number, found in find_partitions(parts, request.call, topic.name, [*named]).items():
+            offset = named[number].committed_offset
+            metadata = named[number].committed_metadata or ""
+            if isinstance(found, ErrorCode):
+                refused[topic.name, number] = found
+            elif len(metadata.encode()) > METADATA_BYTES_MAX:
+                refused[topic.name, number] = ErrorCode.OFFSET_METADATA_TOO_LARGE
+            else:
+                term = min(NO_POSITION_TERM - offset, POSITION_MAX) if offset < 0 else 0
+                position = CommittedOffset(max(offset, 0))
+                offsets[found] = OffsetToCommit(found, position, term, metadata)
+                given[topic.name, number] = offset
+    if not offsets:
+        return _answer(request.body, ErrorCode.NONE, refused)
+    user = request.call.principal.user
+    outcome = "UNKNOWN"  # A request that is given up may still take effect.
+    try:
+        code, outcome = await _commit(parts, request.body, (*offsets.values(),), user)
+    finally:
+        if request.body.generation_id_or_member_epoch < 0:
+            request.reset_audit.committed(request.call, request.body.group_id, given, outcome)
+    return _answer(request.body, code, refused)
+
+
+async def _until_loaded(parts: Parts, name: str) -> None:
+    """A coordinator is named as soon as it is elected, and librdkafka's admin client asks it only
+    once. Raises as `CoordinatorRouting.of`."""
+    for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
+        if (await parts.broker.group_coordinators.of(name)).coordinator.leads:
+            return
+        await asyncio.sleep(LOAD_CHECK_MS / 1_000)
+
+
+async def _commit(
+    parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...], user: str
+) -> tuple[ErrorCode, str]:
+    """Return the code for the client, and the outcome for the audit log."""
+    caller = caller_of(
+        body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
+    )
+    name, member_id, _, epoch = caller
+    now_ms, catalog, is_classic = parts.clock.wall_ms(), parts.groups.catalogs.current(), False
+
+    async def work(at: GroupCoordinator) -> None:
+        nonlocal is_classic
+        if epoch < 0:
+            await at.store(name, offsets, user)
+        elif (group := at.state.groups.get(name)) and group.protocol_type:
+            is_classic = True
+            await classic.commit(at, ClassicCommit(caller, offsets, catalog, now_ms))
+        else:
+            await at.execute(CommitOffsets(name, member_id, epoch, offsets, now_ms))
+
+    try:
+        await parts.broker.group_coordinators.call(name, work)
+    except StreamlogError as error:
+        parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
+        # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
+        if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
+            return ErrorCode.UNKNOWN_MEMBER_ID, error.reason.name
+        return code_of(error, coordinator=True), error.reason.name
+    return ErrorCode.NONE, "OK"
+
+
+def commit_refused(
+    request: Request[OffsetCommitRequest], error: StreamlogError
+) -> OffsetCommitResponse:
+    """Only partitions have error codes."""
+    return _answer(request.body, code_of(error, coordinator=True), {})
+
+
+def _answer(
+    body: OffsetCommitRequest, code: ErrorCode, refused: dict[tuple[str, int], ErrorCode]
+) -> OffsetCommitResponse:
+    topics = []
+    for topic in body.topics:
+        partitions = [
+            OffsetCommitResponsePartition(number, refused.get((topic.name, number), code))
+            for number in (each.partition_index for each in topic.partitions)
+        ]
+        topics.append(OffsetCommitResponseTopic(topic.name, partitions))
+    return OffsetCommitResponse(topics=topics)
+
+
+async def delete(parts: Parts, request: Request[OffsetDeleteRequest]) -> OffsetDeleteResponse:
+    """Topic by topic, since members may subscribe to some."""
+    topics = []
+    for topic in request.body.topics:
+        numbers = [each.partition_index for each in topic.partitions]
+        found, code = find_partitions(parts, request.call, topic.name, numbers), ErrorCode.NONE
+        if known := to_partitions(p for p in found.values() if isinstance(p, TopicPartition)):
+            asked = pb.DeleteOffsetsRequest(group=request.body.group_id, partitions=known)
+            try:
+                await request.native("DeleteOffsets", asked, pb.DeleteOffsetsResponse)
+            except StreamlogError as error:
+                if error.reason is not Reason.GROUP_SUBSCRIBED:
+                    raise
+                code = code_of(error)
+        partitions = [
+            OffsetDeleteResponsePartition(number, each if isinstance(each, ErrorCode) else code)
+            for number, each in found.items()
+        ]
+        topics.append(OffsetDeleteResponseTopic(topic.name, partitions))
+    return OffsetDeleteResponse(topics=topics)

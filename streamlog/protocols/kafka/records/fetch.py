@@ -1,0 +1,299 @@
+"""Fetch: committed batches of many partitions, at once or when enough have come. No fetch sessions.
+
+Control entries are left out, and the bounds that are told are those of the records: a consumer that has
+read all stands at the high watermark.
+
+Invariants:
+- Only the first batch of an answer may exceed `max_bytes`, the request's or its partition's.
+- A request that waits holds no records, and runs no code while its partitions are idle.
+- A follower tells no lower high watermark than the leader had when the request came.
+- A request that is over a quota gets no records, but the true bounds and errors of its partitions.
+- The right to read is checked when the answer is made.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from replication.errors import ReplicationError
+from replication.types import Offset
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.watermarks import Follower
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.fetch import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionData,
+)
+from streamlog.protocols.kafka.records.batches import HEADER_BYTES, kafka_header
+from streamlog.protocols.kafka.records.leaders import code_for_reader, find_readable_topic
+from streamlog.protocols.kafka.topic_ids import topic_of
+from streamlog.protocols.native.fetch import (
+    MAX_WAIT_MS_MAX,
+    RESPONSE_BYTES_DEFAULT,
+    RESPONSE_BYTES_MAX,
+)
+
+TOPIC_IDS_SINCE: Final = 13
+PARTITIONS_PER_TURN: Final = 256
+TURN_BYTES: Final = 64 * 1024
+"""After so many of either the loop does other work first."""
+
+
+@dataclass(slots=True, eq=False)
+class _Cursor:
+    """One partition of a request."""
+
+    topic: FetchTopic
+    wanted: FetchPartition
+    name: str = ""
+    partition: Partition | None = None
+    follower: Follower | None = None
+    redirect: int | None = None
+    error: Exception | None = None
+    data_start: int = -1
+    offset: int = 0
+    """Behind what was read."""
+    size_bytes: int = 0
+    records: int = 0
+    chunks: list[bytes] = field(default_factory=list, repr=False)
+
+
+async def fetch(parts: Parts, request: Request[FetchRequest]) -> FetchResponse:
+    """Each partition is answered or refused by itself."""
+    if request.body.session_epoch > 0:
+        return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
+    poll = _Poll(parts, request)
+    await poll.run(min(request.body.max_wait_ms, MAX_WAIT_MS_MAX))
+    if poll.has_dropped:
+        poll = _Poll(parts, request)
+        await poll.run(0)
+    return poll.response()
+
+
+class _Poll:
+    def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
+        self._parts, self._call, body = parts, request.call, request.body
+        self._rack, self._redirects = body.rack_id, request.redirects
+        self._reads_committed = bool(body.isolation_level)
+        self._by_id = request.version >= TOPIC_IDS_SINCE
+        self._topics = [
+            (topic, [_Cursor(topic, wanted) for wanted in topic.partitions])
+            for topic in body.topics
+        ]
+        self._due = {cursor: None for _, cursors in self._topics for cursor in cursors}
+        self._watched: dict[Partition, _Cursor] = {}
+        self._changed = asyncio.Event()
+        self._room_bytes = min(body.max_bytes, RESPONSE_BYTES_MAX)
+        self._is_over_quota = request.record_bytes_max == 0
+        if request.record_bytes_max:
+            self._room_bytes = min(self._room_bytes, request.record_bytes_max)
+        self._min_bytes = 0 if self._is_over_quota else body.min_bytes
+        """0 once there is an error or a redirect to tell, or a batch that does not fit."""
+        self._size_bytes = self._turn_bytes = 0
+        self.has_dropped = False
+        """Records that were too few to answer with were only counted."""
+
+    async def run(self, wait_ms: int) -> None:
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + wait_ms / 1_000
+        try:
+            if self._rack:
+                await self._follow()
+            while self._due:
+                due, self._due = self._due, {}
+                self._changed.clear()
+                for count, cursor in enumerate(due, start=1):
+                    try:
+                        await self._advance(cursor)
+                    except (StreamlogError, ReplicationError) as error:
+                        cursor.error, self._min_bytes = error, 0
+                    if count % PARTITIONS_PER_TURN == 0:
+                        await asyncio.sleep(0)
+                if self._size_bytes >= self._min_bytes or loop.time() >= deadline_s:
+                    return
+                self.has_dropped = self._size_bytes > 0
+                for cursor in due:
+                    cursor.chunks.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(deadline_s):
+                        await self._changed.wait()
+        finally:
+            for partition in self._watched:
+                partition.unwatch(self._wake)
+
+    def _wake(self, partition: Partition) -> None:
+        self._due[self._watched[partition]] = None
+        self._changed.set()
+
+    def _name_of(self, topic: FetchTopic) -> str:
+        if not self._by_id:
+            return topic.topic
+        if (found := topic_of(self._parts.cluster.view, topic.topic_id)) is None:
+            raise StreamlogError(
+                Reason.UNKNOWN_TOPIC, f"no topic has the id {topic.topic_id.hex()}"
+            )
+        return found.name
+
+    def _topic_id(self, cursor: _Cursor) -> int:
+        cursor.name = self._name_of(cursor.topic)
+        return find_readable_topic(self._parts, self._call, cursor.name).topic_id
+
+    async def _follow(self) -> None:
+        """Find the partitions that are followed here, and wait for their leaders' watermarks."""
+        broker = self._parts.broker
+        asked: dict[asyncio.Future[None], None] = {}
+        for count, cursor in enumerate(self._due, start=1):
+            with suppress(StreamlogError):  # `_advance` meets it again.
+                partition = broker.partitions.find(self._topic_id(cursor), cursor.wanted.partition)
+                if followed := broker.racks.follow(partition, self._rack):
+                    cursor.follower, confirmed = followed
+                    asked[confirmed] = None
+            if count % PARTITIONS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        for confirmed in asked:
+            await asyncio.shield(confirmed)
+
+    def _is_redirected(self, partition: Partition, cursor: _Cursor) -> bool:
+        """Only before anything was read: the answer has no records, and leaves at once."""
+        if not self._rack or cursor.size_bytes or self.has_dropped:
+            return False
+        racks, listener = self._parts.broker.racks, self._call.listener
+        if node := racks.redirect(partition, cursor.offset, self._rack, listener, self._redirects):
+            cursor.redirect, self._min_bytes = node.node_id, 0
+        return node is not None
+
+    async def _advance(self, cursor: _Cursor) -> None:
+        """Read what there is, as far as it fits."""
+        wanted, follower, broker = cursor.wanted, cursor.follower, self._parts.broker
+        if (partition := cursor.partition) is None:
+            if follower:
+                partition = follower.partition
+            else:
+                partition = broker.partitions.find_leader(self._topic_id(cursor), wanted.partition)
+            cursor.partition, cursor.offset = partition, wanted.fetch_offset
+            self._watched[partition] = cursor
+            partition.watch(self._wake)
+        while True:
+            self._check_served(partition, cursor)
+            cursor.data_start = await partition.data_start()
+            if cursor.data_start <= cursor.offset < partition.start:
+                cursor.offset = partition.start
+            has_more = (
+                partition.has_more(Offset(cursor.offset)) and cursor.offset < partition.data_end
+            )
+            if self._is_redirected(partition, cursor) or not has_more or self._is_over_quota:
+                return
+            room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
+            # A batch that is read and does not fit is read in vain, so the last half is not filled.
+            is_full = self._size_bytes and room <= cursor.size_bytes
+            if is_full or not self._take(cursor, await self._read(partition, cursor, room), room):
+                self._min_bytes = 0
+                return
+            if self._turn_bytes >= TURN_BYTES:
+                self._turn_bytes = 0
+                await asyncio.sleep(0)
+
+    def _check_served(self, partition: Partition, cursor: _Cursor) -> None:
+        broker, follower = self._parts.broker, cursor.follower
+        offset = max(cursor.offset, partition.start)
+        if not (broker.racks.serves(follower, offset, self._rack) if follower else partition.leads):
+            raise broker.partitions.not_leading(partition)
+
+    async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> list[bytes]:
+        broker, offset = self._parts.broker, Offset(cursor.offset)
+        limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
+        user = self._call.principal.user
+        await broker.fetch_budget.take(limit, user)
+        try:
+            if (stored := partition.read_nowait(offset, limit)) is None:
+                self._parts.counters.disk_fetches += 1
+                stored = await partition.read(offset, limit)
+            self._turn_bytes += len(stored)
+            return await broker.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
+        finally:
+            broker.fetch_budget.give(limit, user)
+
+    def _take(self, cursor: _Cursor, frames: list[bytes], room: int) -> bool:
+        """Whether there may be room for more."""
+        for frame in frames:
+            header = read_header(frame)
+            if not header.control:
+                size_bytes = HEADER_BYTES + header.payload_bytes
+                self._room_bytes -= size_bytes  # Taken or not: this bounds the work, too.
+                if (room := room - size_bytes) < 0 and self._size_bytes:
+                    return False
+                payload = header.payload(frame, 0)
+                cursor.chunks += kafka_header(header, payload), payload
+                cursor.records += header.record_count
+                cursor.size_bytes += size_bytes
+                self._size_bytes += size_bytes
+            cursor.offset = header.end_offset
+        return bool(frames)
+
+    def response(self) -> FetchResponse:
+        if self._rack and any(cursor.error for _, cursors in self._topics for cursor in cursors):
+            self._redirects.refusals += 1
+        return FetchResponse(
+            responses=[
+                FetchableTopicResponse(
+                    topic.topic, topic.topic_id, list(map(self._answer, cursors))
+                )
+                for topic, cursors in self._topics
+            ]
+        )
+
+    def _answer(self, cursor: _Cursor) -> PartitionData:
+        answer = PartitionData(cursor.wanted.partition, high_watermark=-1, records=b"")
+        try:
+            if cursor.partition is not None:
+                self._call.permit.require(cursor.name)
+                answer.aborted_transactions = () if self._reads_committed else None
+            if cursor.error is not None and not cursor.chunks:  # Else the next request meets it.
+                if cursor.follower and isinstance(cursor.error, ReplicationError):
+                    raise self._parts.broker.partitions.not_leading(cursor.follower.partition)
+                raise cursor.error
+            assert cursor.partition is not None
+            # A native member may have committed an offset behind a control entry.
+            stands_at = min(cursor.wanted.fetch_offset, cursor.partition.readable_end)
+            answer.high_watermark = max(cursor.partition.data_end, stands_at)
+        except (StreamlogError, ReplicationError) as error:
+            answer.error_code = code_for_reader(
+                self._parts, "Kafka/Fetch", error, by_id=self._by_id
+            )
+            if self._rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                answer.preferred_read_replica = self._way_back(cursor)
+            return answer
+        if cursor.follower:
+            stands_at = min(cursor.wanted.fetch_offset, cursor.follower.end)
+            answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, stands_at)
+        answer.preferred_read_replica = cursor.redirect or -1
+        answer.last_stable_offset, answer.log_start_offset = (
+            answer.high_watermark,
+            cursor.data_start,
+        )
+        if cursor.chunks:
+            answer.records = b"".join(cursor.chunks)
+            counters = self._parts.counters.topic(cursor.partition.topic_id)
+            counters.fetched(cursor.records, cursor.size_bytes, as_follower=bool(cursor.follower))
+        return answer
+
+    def _way_back(self, cursor: _Cursor) -> int:
+        """The leader, in every second refusal. franz-go before 1.22.4 leaves a follower only for a node
+        that is named; librdkafka refreshes its metadata only when none is."""
+        view = self._parts.cluster.view
+        topic = view.topic(cursor.name)
+        placed = view.partition(topic.topic_id, cursor.wanted.partition) if topic else None
+        if placed is None or self._redirects.refusals % 2:
+            return -1
+        known = self._parts.group_host.leader_of(placed.group_id)
+        return known.node_id if known else -1

@@ -1,0 +1,59 @@
+"""The partition that a request names, and what a reader is told when it can not have it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.ports import Call
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import is_internal
+from streamlog.partitions.partition import Partition
+from streamlog.protocols.kafka.api import Parts
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.serving.error_mapping import to_streamlog_error
+
+_TOLD_TO_READERS: Final = (
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+)
+
+
+def find_topic(parts: Parts, call: Call, name: str) -> Topic:
+    """Raises PERMISSION_DENIED, whether the topic exists or not, and UNKNOWN_TOPIC."""
+    call.permit.require(name)
+    if (topic := parts.cluster.view.topic(name)) is None:
+        raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
+    return topic
+
+
+def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
+    """Raises as `find_topic`, and PERMISSION_DENIED for an internal topic.
+
+    Lag monitors decode `__consumer_offsets` in Kafka's format, and would misread ours. A refused
+    authorization is the one error of Fetch that every client reports instead of retrying.
+    """
+    topic = find_topic(parts, call, name)
+    if is_internal(name):
+        why = f"the internal topic {name} is not in Kafka's format: read it with a native client"
+        raise StreamlogError(Reason.PERMISSION_DENIED, why, {"resource_type": "TOPIC"})
+    return topic
+
+
+def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
+    """Raises as `find_topic` and `Partitions.find_leader`."""
+    return parts.broker.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
+
+
+def code_for_reader(
+    parts: Parts, method: str, failure: Exception, *, by_id: bool = False
+) -> ErrorCode:
+    """Counts the refusal. Consumers retry after few codes, and fail at others that mean the same."""
+    error = to_streamlog_error(failure)
+    parts.counters.refuse(method, error.reason.name)
+    if by_id and error.reason is Reason.UNKNOWN_TOPIC:
+        return ErrorCode.UNKNOWN_TOPIC_ID
+    code = code_of(error)
+    if error.reason.info.retriable and code not in _TOLD_TO_READERS:
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return code

@@ -1,0 +1,108 @@
+"""Converts between record batches and the message sets of clients older than Kafka 0.11.
+
+Kafka 3.x converts them too. This is work per record, so it never runs on the event loop.
+
+| bytes | field of a message (big-endian) |
+|---|---|
+| 8, 4 | offset, and the length of the rest |
+| 4 | CRC-32 of everything after it |
+| 1, 1 | magic (0 or 1) and attributes: the compression in bits 0 to 2, append time in bit 3 |
+| 8 | timestamp, only with magic 1 |
+| 4 + n, 4 + n | key and value, each after its length; -1 stands for null |
+
+The value of a compressed message is a message set of uncompressed messages.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from streamlog.model.batch import CODEC_NONE, KAFKA_RECORDS_PER_BATCH_MAX
+from streamlog.model.kafka_compression import RECORDS_BYTES_MAX, decompress
+from streamlog.model.kafka_records import KafkaRecord, kafka_record_bytes, read_kafka_records
+from streamlog.model.record_set import MalformedPayload
+from streamlog.protocols.kafka.records.batches import CODECS, FetchedBatch, plain_batch
+from streamlog.storage.validation import TIMESTAMP_MS_MAX
+
+_NO_TIMESTAMP: Final = -1
+_APPEND_TIME: Final = 1 << 3
+_HEAD: Final = struct.Struct(">qiI")
+_HEAD_BYTES_UNCOUNTED: Final = 12
+
+
+class _Message(NamedTuple):
+    codec: int
+    timestamp_ms: int
+    key: bytes | None
+    value: bytes | None
+
+
+def batch_of(message_set: bytes) -> bytes:
+    """Return one record batch with all messages. It uses gzip, which every client reads, if any
+    message was compressed. Raises MalformedPayload."""
+    times_ms: list[int] = []
+    records = bytearray()
+    room = RECORDS_BYTES_MAX
+    for outer in _messages(message_set):
+        messages = iter([outer])
+        if outer.codec != CODEC_NONE:
+            plain = decompress(outer.value or b"", outer.codec, room)
+            messages, room = _messages(plain), max(room - len(plain), 1)
+        for codec, timestamp_ms, key, value in messages:
+            if codec != CODEC_NONE or len(times_ms) == KAFKA_RECORDS_PER_BATCH_MAX:
+                raise MalformedPayload("the messages are compressed twice, or are too many")
+            times_ms.append(timestamp_ms)
+            record = KafkaRecord(len(times_ms) - 1, timestamp_ms - times_ms[0], key, value, [])
+            records += kafka_record_bytes(record)
+    if not times_ms:
+        raise MalformedPayload("the message set is empty")
+    return plain_batch(0, times_ms, bytes(records), gzip=room < RECORDS_BYTES_MAX)
+
+
+def messages_of(batch: FetchedBatch, plain: bytes, magic: int, offset: int) -> Iterator[bytes]:
+    """Yield the records from `offset` on as uncompressed messages, which cannot have headers.
+
+    `plain` is the decompressed payload of the batch.
+    """
+    for record, _ in read_kafka_records(plain):
+        if (at := batch.base_offset + record.offset_delta) < offset:
+            continue
+        body = bytes(2)
+        if magic and batch.append_time_ms is not None:
+            body = struct.pack(">bbq", 1, _APPEND_TIME, batch.append_time_ms)
+        elif magic:
+            body = struct.pack(">bbq", 1, 0, batch.first_timestamp_ms + record.timestamp_delta_ms)
+        body += _sized(record.key) + _sized(record.value)
+        yield _HEAD.pack(at, len(body) + 4, zlib.crc32(body)) + body
+
+
+def _messages(message_set: bytes) -> Iterator[_Message]:
+    at = 0
+    while at < len(message_set):
+        try:
+            _, length, crc = _HEAD.unpack_from(message_set, at)
+            start, at = at + _HEAD.size, at + _HEAD_BYTES_UNCOUNTED + max(length, 0)
+            body = message_set[start:at]
+            magic, attributes = struct.unpack_from(">BB", body)
+            (timestamp_ms,) = struct.unpack_from(">q", body, 2) if magic else (_NO_TIMESTAMP,)
+            key, end = _read_sized(body, 10 if magic else 2)
+            value, end = _read_sized(body, end)
+            codec = CODECS[attributes & 7]
+        except (struct.error, IndexError):
+            raise MalformedPayload("a message is cut short, or has an unknown codec") from None
+        is_whole = end == len(body) and at <= len(message_set) and zlib.crc32(body) == crc
+        if magic > 1 or not is_whole or abs(timestamp_ms) > TIMESTAMP_MS_MAX:
+            raise MalformedPayload("a message has a wrong magic, length, CRC or timestamp")
+        yield _Message(codec, timestamp_ms, key, value)
+
+
+def _read_sized(body: bytes, at: int) -> tuple[bytes | None, int]:
+    (size,) = struct.unpack_from(">i", body, at)
+    return (None, at + 4) if size < 0 else (body[at + 4 : at + 4 + size], at + 4 + size)
+
+
+def _sized(content: bytes | None) -> bytes:
+    return b"\xff" * 4 if content is None else len(content).to_bytes(4) + content

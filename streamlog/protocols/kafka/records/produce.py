@@ -1,0 +1,223 @@
+"""Produce and InitProducerId.
+
+Invariants:
+- A connection's batches are proposed in the order they came; only the waits for commits overlap.
+- Whatever `acks` says, success is told only of what a majority has fsynced.
+- A batch that may be stored after all is answered REQUEST_TIMED_OUT, which says so to every client.
+- A batch that a quota refuses is answered NOT_ENOUGH_REPLICAS. Every client repeats the request after
+  it, and knows that nothing was stored. Few would after THROTTLING_QUOTA_EXCEEDED.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from replication.errors import ReplicationError
+from replication.ports import Call
+from streamlog.model.batch import BatchDraft
+from streamlog.model.cluster_version import KAFKA, version_needed
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.partition import Append
+from streamlog.partitions.timestamps import check_timestamps
+from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of, no_transactions
+from streamlog.protocols.kafka.messages.init_producer_id import (
+    InitProducerIdRequest,
+    InitProducerIdResponse,
+)
+from streamlog.protocols.kafka.messages.produce import (
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceResponse,
+)
+from streamlog.protocols.kafka.records.batches import draft_of, validated
+from streamlog.protocols.kafka.records.leaders import find_topic
+from streamlog.protocols.native.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
+from streamlog.serving.error_mapping import to_streamlog_error
+from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
+
+NO_TIMESTAMP: Final = -1
+UNACKNOWLEDGED_MAX: Final = 10_000
+_RETRIED: Final = (
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+)
+
+Answer = PartitionProduceResponse
+Entry = tuple[str, bytes, Answer]
+"""A topic's name, a batch, and what is told of it."""
+
+
+class Producers:
+    """Serves the Produce requests of a node."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._unacknowledged: dict[tuple[object, ...], Answer] = {}
+        """Of idempotent batches, by the `_place` behind them, until a batch comes for that."""
+
+    async def produce(self, request: Request[ProduceRequest]) -> ProduceResponse | None:
+        """Each partition succeeds or fails by itself."""
+        body = request.body
+        refusal = self._refusal(request)
+        code, message = refusal or (ErrorCode.REQUEST_TIMED_OUT, "no majority answered in time")
+        entries: list[Entry] = []
+        topics = []
+        for topic in body.topic_data:
+            answers = []
+            for data in topic.partition_data:
+                answers.append(Answer(data.index, code, base_offset=-1, error_message=message))
+                entries.append((topic.name, data.records or b"", answers[-1]))
+            topics.append(TopicProduceResponse(topic.name, answers))
+        if refusal is None:
+            await self._store(request, entries)
+        if body.acks:
+            return ProduceResponse(topics)
+        for _, _, answer in entries:
+            if answer.error_code:
+                raise CloseConnection(f"a batch with acks=0 failed: {answer.error_message}")
+        return None
+
+    def _refusal(self, request: Request[ProduceRequest]) -> tuple[ErrorCode, str] | None:
+        acks, state = request.body.acks, self._parts.cluster.view.state
+        if request.body.transactional_id:
+            return no_transactions(request.software)
+        if acks not in (-1, 0, 1):
+            return ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}, it must be 0, 1 or -1 (all)"
+        if state is not None and state.cluster_version < KAFKA:
+            return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT, (
+                version_needed("Kafka's batches", KAFKA, state.cluster_version)
+            )
+        return None
+
+    async def _store(self, request: Request[ProduceRequest], entries: list[Entry]) -> None:
+        body, budget = request.body, self._parts.broker.produce_budget
+        received_ms = self._parts.clock.monotonic_ms()
+        size_bytes = sum(len(batch) + ENTRY_OVERHEAD_BYTES for _, batch, _ in entries)
+        user = request.call.principal.user
+        await budget.take(size_bytes, user)
+        try:
+            commits = []
+            for count, entry in enumerate(entries, start=1):
+                if commit := await self._propose(request, entry, received_ms):
+                    commits.append(commit)
+                if count % ENTRIES_PER_TURN == 0:
+                    await asyncio.sleep(0)
+            request.let_next_begin()
+            if commits:  # They end with the leadership at the latest.
+                is_timed = body.acks and body.timeout_ms > 0
+                await asyncio.wait(commits, timeout=body.timeout_ms / 1_000 if is_timed else None)
+        finally:
+            budget.give(size_bytes, user)
+
+    async def _propose(
+        self, request: Request[ProduceRequest], entry: Entry, received_ms: float
+    ) -> asyncio.Future[None] | None:
+        """The answer is filled in by the time that the future, if there is one, is done."""
+        parts, call, (name, batch, answer) = self._parts, request.call, entry
+        try:
+            topic = find_topic(parts, call, name)
+            check_not_internal(name)
+            draft = draft_of(batch, topic.topic_id, answer.index)
+            before = self._follow(call, draft, answer) if draft.has_producer else None
+            partition = parts.broker.partitions.find_leader(topic.topic_id, answer.index)
+            if request.over_quota is not None:
+                self._refuse(answer, request.over_quota)
+                return None
+            draft = await validated(draft, topic.config, parts.worker)
+            append = partition.append(
+                draft, expected_end_offset=None, append_time_ms=self._stamp(draft, topic.config)
+            )
+        except (StreamlogError, ReplicationError) as error:
+            self._refuse(answer, error)
+            return None
+        proposed_ms = parts.clock.monotonic_ms()
+
+        def settle(ready: asyncio.Future[None] | None) -> None:
+            now_ms = parts.clock.monotonic_ms()
+            parts.counters.produce_ms.add(now_ms - received_ms)
+            answer.log_start_offset = partition.start
+            if failure := (ready.exception() if ready else None) or append.error:
+                self._refuse(answer, failure, before)
+            else:
+                parts.counters.commit_ms.add(now_ms - proposed_ms)
+                self._unacknowledged.pop(_place(call, draft, draft.record_count), None)
+                self._acknowledge(answer, append, draft)
+
+        if append.ready is None:
+            settle(None)
+        else:
+            append.ready.add_done_callback(settle)
+        return append.ready
+
+    def _follow(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
+        """The answer to the batch just before it, unless that is acknowledged."""
+        answers = self._unacknowledged
+        answers[_place(call, draft, draft.record_count)] = answer
+        if len(answers) > UNACKNOWLEDGED_MAX:
+            del answers[next(iter(answers))]
+        return answers.pop(_place(call, draft, 0), None)
+
+    def _stamp(self, draft: BatchDraft, config: TopicConfig) -> int | None:
+        """Records without a time get that of the append: retention would take them for ancient."""
+        now_ms = self._parts.clock.wall_ms()
+        if config.message_timestamp_type == "append" or draft.max_timestamp_ms == NO_TIMESTAMP:
+            return now_ms
+        check_timestamps(draft, config, now_ms)
+        return None
+
+    def _acknowledge(self, answer: Answer, append: Append, draft: BatchDraft) -> None:
+        answer.error_code, answer.error_message = ErrorCode.NONE, None
+        answer.base_offset, answer.log_append_time_ms = append.base_offset, append.append_time_ms
+        counters = self._parts.counters.topic(draft.topic_id)
+        counters.acknowledged(draft.record_count, len(draft.payload), duplicate=append.duplicate)
+
+    def _refuse(self, answer: Answer, failure: BaseException, before: Answer | None = None) -> None:
+        error = to_streamlog_error(failure)
+        self._parts.counters.refuse("Kafka/Produce", error.reason.name)
+        answer.error_code, answer.error_message = _code(error, before), error.message
+
+
+def _code(error: StreamlogError, before: Answer | None) -> int:
+    """A gap that a retry will fill is not told as one: librdkafka would send all open batches under a
+    new epoch, the stored ones too. A producer that the log has forgotten, or whose topic was made anew,
+    must raise its epoch. None is told of a "duplicate" older than the window: that means success."""
+    if error.reason is Reason.QUOTA_EXCEEDED:
+        return ErrorCode.NOT_ENOUGH_REPLICAS
+    if (expected := error.metadata.get("expected_sequence")) is None:
+        return code_of(error)
+    if before and before.error_code in (*_RETRIED, ErrorCode.UNKNOWN_PRODUCER_ID):
+        return before.error_code
+    if expected == "0" and before is None:
+        return ErrorCode.UNKNOWN_PRODUCER_ID
+    return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+
+def _place(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
+    """In a connection's sequence, so many records behind the batch's first."""
+    sequence = (draft.base_sequence + records) % 2**31
+    return call.peer, draft.producer_id, draft.topic_id, draft.partition, sequence
+
+
+async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:
+    """Always a new id: without transactions, producers raise their epochs themselves."""
+    if request.body.transactional_id == "":
+        return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
+    if request.body.transactional_id is not None:
+        code, _ = no_transactions(request.software)
+        return InitProducerIdResponse(error_code=code, producer_epoch=-1)
+    try:
+        given = await request.native("InitProducer", InitProducerRequest(), InitProducerResponse)
+    except StreamlogError as error:
+        is_passing = error.reason.info.retriable or error.reason.info.indefinite
+        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_passing else code_of(error)
+        return InitProducerIdResponse(error_code=code, producer_epoch=-1)
+    return InitProducerIdResponse(
+        producer_id=given.producer_id, producer_epoch=given.producer_epoch
+    )

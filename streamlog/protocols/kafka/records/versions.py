@@ -1,0 +1,118 @@
+"""Adapts the oldest and newest versions of Produce and Fetch to the handlers of all others.
+
+Produce 0 to 2 and Fetch 0 to 3 carry message sets instead of record batches. Produce 13 names topics
+by their ids.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from streamlog.model.kafka_compression import decompress
+from streamlog.model.record_set import MalformedPayload
+from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages.fetch import FetchRequest, FetchResponse
+from streamlog.protocols.kafka.messages.produce import (
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+    TopicProduceResponse,
+)
+from streamlog.protocols.kafka.records.batches import fetched_batches
+from streamlog.protocols.kafka.records.message_sets import batch_of, messages_of
+from streamlog.protocols.kafka.topic_ids import topic_of
+from streamlog.protocols.native.fetch import RESPONSE_BYTES_MAX
+
+PRODUCE_BATCHES_SINCE: Final = 3
+PRODUCE_TOPIC_IDS_SINCE: Final = 13
+FETCH_TIMESTAMPS_SINCE: Final = 2
+FETCH_BATCHES_SINCE: Final = 4
+
+
+async def produce_any_version(
+    parts: Parts,
+    produce: Callable[[Request[ProduceRequest]], Awaitable[ProduceResponse | None]],
+    request: Request[ProduceRequest],
+) -> ProduceResponse | None:
+    """Call `produce` with topic names and record batches."""
+    if request.version < PRODUCE_BATCHES_SINCE:
+        await _convert_message_sets(parts, request)
+    if request.version < PRODUCE_TOPIC_IDS_SINCE:
+        return await produce(request)
+    known, refused = [], []
+    for topic in request.body.topic_data:
+        if found := topic_of(parts.cluster.view, topic.topic_id):
+            topic.name = found.name
+            known.append(topic)
+        else:
+            refused.append(_unknown_id(topic))
+    request.body.topic_data = known
+    if (response := await produce(request)) is None:
+        if refused:
+            raise CloseConnection("a batch with acks=0 failed: no topic has its id")
+        return None
+    for topic, answer in zip(known, response.responses, strict=True):
+        answer.topic_id = topic.topic_id
+        for each in answer.partition_responses:
+            if each.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                each.error_message = None  # It would reveal the name of the topic.
+    response.responses = [*response.responses, *refused]
+    return response
+
+
+def _unknown_id(topic: TopicProduceData) -> TopicProduceResponse:
+    why = f"no topic has the id {topic.topic_id.hex()}"
+    answers = [
+        PartitionProduceResponse(each.index, ErrorCode.UNKNOWN_TOPIC_ID, -1, error_message=why)
+        for each in topic.partition_data
+    ]
+    return TopicProduceResponse("", answers, topic_id=topic.topic_id)
+
+
+async def _convert_message_sets(parts: Parts, request: Request[ProduceRequest]) -> None:
+    """What cannot be converted stays as it is, and is then refused as an invalid batch."""
+    for topic in request.body.topic_data:
+        for data in topic.partition_data if request.call.permit.allows(topic.name) else ():
+            with suppress(MalformedPayload):
+                data.records = await parts.worker.run(partial(batch_of, data.records or b""))
+
+
+async def fetch_any_version(
+    parts: Parts,
+    fetch: Callable[[Request[FetchRequest]], Awaitable[FetchResponse]],
+    request: Request[FetchRequest],
+) -> FetchResponse:
+    """Call `fetch`, and convert its batches if the client cannot read them."""
+    response = await fetch(request)
+    has_records = (each.records for topic in response.responses for each in topic.partitions)
+    if request.version < FETCH_BATCHES_SINCE and any(has_records):
+        magic = int(request.version >= FETCH_TIMESTAMPS_SINCE)
+        await parts.worker.run(partial(_convert_batches, request.body, response, magic))
+    return response
+
+
+def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int) -> None:
+    """Decompression ends at the size limit of the answer. The client asks again for the rest."""
+    room = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
+    for topic, answers in zip(request.topics, response.responses, strict=True):
+        for wanted, answer in zip(topic.partitions, answers.partitions, strict=True):
+            messages = bytearray()
+            limit = min(wanted.partition_max_bytes, room)
+            for batch in fetched_batches(answer.records or b""):
+                if room <= 0:
+                    break
+                plain, before = decompress(batch.payload, batch.codec), len(messages)
+                for message in messages_of(batch, plain, magic, wanted.fetch_offset):
+                    if messages and len(messages) + len(message) > limit:
+                        limit = -1
+                        break
+                    messages += message
+                room -= max(len(plain), len(messages) - before)
+                if limit < 0:
+                    break
+            answer.records = bytes(messages)

@@ -1,0 +1,156 @@
+"""What a node's Kafka listeners serve: the APIs of all folders here, and the watch over connections."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Final
+
+from replication.errors import invariant
+from replication.ports import FramedStream, ServerStream, Service
+from streamlog.access.access import Access
+from streamlog.access.audit import address_of
+from streamlog.cluster.intervals import run_rounds
+from streamlog.model.access.rules import KAFKA_RULES
+from streamlog.model.errors import StreamlogError
+from streamlog.model.log_limit import LogLimit
+from streamlog.model.settings.address import CLEAR_TEXT
+from streamlog.protocols.kafka.admin.apis import apis as admin_apis
+from streamlog.protocols.kafka.api import CloseConnection, Parts
+from streamlog.protocols.kafka.connection import SERVICE, Connection, Shared
+from streamlog.protocols.kafka.groups.apis import apis as group_apis
+from streamlog.protocols.kafka.handshake import Handshake
+from streamlog.protocols.kafka.records.apis import apis as record_apis
+from streamlog.protocols.kafka.share.administration import ShareGroups
+from streamlog.protocols.kafka.share.apis import apis as share_apis
+from streamlog.serving.budget import ByteBudget
+
+METHOD: Final = "Connection"
+ANSWER_BYTES_MAX: Final = 256 << 20
+BEFORE_LOGIN_MAX: Final = 1_000
+"""Connections. For another one the oldest of the address that has the most is closed."""
+WATCH_MS: Final = 1_000
+
+_LOG = logging.getLogger(__name__)
+
+
+class KafkaService:
+    """Of one node."""
+
+    def __init__(
+        self,
+        parts: Parts,
+        access: Access,
+        counted: Callable[..., AbstractContextManager[None]],
+    ) -> None:
+        """`counted`: of the node's gate."""
+        self._access, self._counted = access, counted
+        share_groups = ShareGroups(parts)
+        self._apis = [
+            *record_apis(parts),
+            *group_apis(parts, share_groups),
+            *share_apis(parts, share_groups),
+            *admin_apis(parts, access),
+        ]
+        self._refused = parts.counters.refuse
+        for api in self._apis:
+            invariant(api.name in KAFKA_RULES, "an API has no rule", api=api.name)
+        methods = {
+            name: (f"/{service.name}/{name}", handler)
+            for service in (*parts.broker.services(), parts.queues.service.service())
+            for name, handler in access.control.guarded(service).unary.items()
+        }
+        settings = parts.settings
+        requests, answers = (
+            ByteBudget(settings.now.node_inflight_bytes),
+            ByteBudget(ANSWER_BYTES_MAX),
+        )
+        self._shared = Shared(settings, parts.clock, methods, counted, requests, answers)
+        self._has_tls = {
+            each.name: each.protocol not in CLEAR_TEXT for each in settings.now.listeners
+        }
+        self._connections: dict[Connection, None] = {}
+        self._before_login: dict[Connection, str] = {}
+        """With the address of each, oldest first; some may have logged in since."""
+        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
+        settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
+        parts.cluster.view.on_policy_changed(self._close_revoked)
+
+    def service(self) -> Service:
+        """Its one stream is a connection."""
+        return Service(SERVICE, {}, {METHOD: self._serve})
+
+    async def watch(self) -> None:
+        """Until it is cancelled."""
+        await run_rounds(self._close_overdue, lambda: WATCH_MS)
+
+    async def _serve(self, stream: ServerStream) -> None:
+        call, access, shared = stream.call, self._access, self._shared
+        session, tls = access.session(call), self._has_tls[call.listener]
+        handshake = Handshake(
+            self._apis, session, access.logins, shared.clock, self._refused, tls=tls
+        )
+        framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)
+        connection = Connection(framed, session, handshake, shared)
+        self._connections[connection] = None
+        if session.must_log_in:
+            self._make_room()
+            self._before_login[connection] = address_of(call)
+        try:
+            with self._counted(f"{SERVICE}/{METHOD}", stream=True):
+                reason = await connection.run()
+        finally:
+            del self._connections[connection]
+            self._before_login.pop(connection, None)
+        if reason and self._log_limit.allows(address_of(call), reason):
+            _LOG.warning(
+                "kafka_connection_closed",
+                extra={"listener": call.listener, "peer": call.peer, "reason": reason},
+            )
+
+    def _make_room(self) -> None:
+        if len(self._before_login) < BEFORE_LOGIN_MAX:
+            return
+        waiting = {each: at for each, at in self._before_login.items() if each.session.must_log_in}
+        if len(waiting) >= BEFORE_LOGIN_MAX:
+            ((address, _),) = Counter(waiting.values()).most_common(1)
+            oldest = next(each for each, at in waiting.items() if at == address)
+            del waiting[oldest]
+            oldest.close(CloseConnection(f"{BEFORE_LOGIN_MAX} connections have not logged in"))
+        self._before_login = waiting
+
+    async def _close_overdue(self) -> None:
+        for connection in self._connections:
+            connection.close_if_overdue()
+
+    def _close_revoked(self) -> None:
+        for connection in self._connections:
+            try:
+                connection.session.verify()
+            except StreamlogError as error:
+                connection.close(error)
+
+
+class _WholeFrames:
+    """`FramedStream` on a network that carries whole messages, as the simulated one."""
+
+    def __init__(self, stream: ServerStream) -> None:
+        self._stream, self.call, self.send = stream, stream.call, stream.send
+        self._next: bytes | None = None
+        self.is_closed = False
+
+    async def peek(self, count: int) -> tuple[int, bytes] | None:
+        if self._next is None and not self.is_closed:
+            self._next = await self._stream.receive()
+            self.is_closed = self._next is None
+        return None if self._next is None else (len(self._next), self._next[:count])
+
+    def claim(self, user: str) -> bool:
+        del user  # Such a network has no limit on connections.
+        return True
+
+    async def receive(self) -> bytes | None:
+        message, self._next = self._next, None
+        return message

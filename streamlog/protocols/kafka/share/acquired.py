@@ -1,0 +1,38 @@
+"""Leased messages of a partition as Kafka's batches: only those, so a filter of the queue holds."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import groupby
+from typing import Final
+
+from streamlog.client import compiled
+from streamlog.model.kafka_records import native_to_kafka
+from streamlog.protocols.kafka.messages.share_fetch import AcquiredRecords
+from streamlog.protocols.kafka.records.batches import plain_batch
+from streamlog.v1.queue_service_pb2 import QueueMessage
+from streamlog.v1.record_pb2 import RecordSet
+
+DELIVERIES_MAX: Final = 2**15 - 1
+
+
+def acquired(messages: Sequence[QueueMessage]) -> tuple[bytes, list[AcquiredRecords]]:
+    """A batch and a range for each run of offsets that were delivered equally often."""
+    by_offset = sorted({each.offset: each for each in messages}.items())
+    batches, ranges = [], []
+    for (_, deliveries), found in groupby(
+        enumerate(by_offset), lambda each: (each[1][0] - each[0], each[1][1].deliveries)
+    ):
+        run = [message for _, (_, message) in found]
+        first, record_set = run[0], RecordSet(records=[each.record for each in run])
+        times_ms = [each.timestamp_ms for each in run]
+        for record, time_ms in zip(record_set.records, times_ms, strict=True):
+            record.timestamp_delta_ms = time_ms - times_ms[0]
+        native = record_set.SerializeToString()
+        records = compiled.codec.native_to_kafka(native) if compiled.codec else None
+        records = records or native_to_kafka(native)
+        batches.append(plain_batch(first.offset, times_ms, records))
+        ranges.append(
+            AcquiredRecords(first.offset, run[-1].offset, min(deliveries, DELIVERIES_MAX))
+        )
+    return b"".join(batches), ranges

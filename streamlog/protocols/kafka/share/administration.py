@@ -1,0 +1,198 @@
+"""Lists, describes and deletes share groups and their offsets, as `kafka-share-groups` does.
+
+Every queue can be described as a share group. Only a queue that a share consumer created can be changed
+from here: a script that deletes all empty groups must not delete the queues of other applications.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator
+from typing import Any, Final
+
+from streamlog.model.access.entries import ResourceType
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.authorized_operations import authorized_operations
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.messages import delete_share_group_offsets as forget
+from streamlog.protocols.kafka.messages import describe_share_group_offsets as offsets
+from streamlog.protocols.kafka.messages import share_group_describe as describe
+from streamlog.protocols.kafka.messages.list_groups import ListedGroup
+from streamlog.protocols.kafka.share.directory import EMPTY, ShareDirectory
+from streamlog.protocols.kafka.share.heartbeat import LABEL
+from streamlog.protocols.kafka.topic_ids import NO_UUID, uuid_of
+from streamlog.queues.coordinator import unknown_queue
+from streamlog.queues.core.definition import bound_topics, check_queue_name
+from streamlog.v1 import queue_service_pb2 as pb
+
+SHARE: Final = "share"
+ASSIGNOR: Final = "simple"
+NO_OFFSET: Final = -1
+
+
+class ShareGroups:
+    """The administrative requests for share groups on one node."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts, self._view, self.directory = parts, parts.cluster.view, ShareDirectory(parts)
+
+    def listed(self, types: Collection[str]) -> Iterator[ListedGroup]:
+        """Yield the groups whose queues this node runs. Queues that no share consumer created are
+        included only if the client asks for share groups by their type."""
+        for queue in self._parts.queues.coordinators.running():
+            if SHARE in types or (not types and LABEL in queue.description().definition.labels):
+                yield ListedGroup(queue.name, SHARE, self.directory.state_of(queue), SHARE)
+
+    async def describe(
+        self, request: Request[describe.ShareGroupDescribeRequest]
+    ) -> describe.ShareGroupDescribeResponse:
+        """Describe each group once. Every member is assigned all partitions of its topics."""
+        groups, call = [], request.call
+        for name in dict.fromkeys(request.body.group_ids):
+            await asyncio.sleep(0)
+            try:
+                call.permit.require(name)
+                self._check_may_exist(name)
+                groups.append(group := await self.directory.group(name))
+            except StreamlogError as error:
+                code = code_of(error, coordinator=True)
+                groups.append(describe.DescribedGroup(code, error.message, name))
+                continue
+            group.assignor_name = ASSIGNOR
+            group.group_epoch = group.assignment_epoch = max(
+                (each.member_epoch for each in group.members), default=1
+            )
+            for member in group.members:
+                member.assignment.topic_partitions = [
+                    describe.TopicPartitions(
+                        uuid_of(self._view, each.topic_id), each.name, range(len(each.partitions))
+                    )
+                    for each in filter(None, map(self._view.topic, member.subscribed_topic_names))
+                ]
+            if request.body.include_authorized_operations:
+                allowed = authorized_operations(self._view, call, ResourceType.GROUP, name)
+                group.authorized_operations = allowed
+        return describe.ShareGroupDescribeResponse(groups=groups)
+
+    async def describe_offsets(
+        self, request: Request[offsets.DescribeShareGroupOffsetsRequest]
+    ) -> offsets.DescribeShareGroupOffsetsResponse:
+        """A group that does not exist has no offsets and no error, as in Kafka."""
+        groups = []
+        for name, wanted in {each.group_id: each.topics for each in request.body.groups}.items():
+            await asyncio.sleep(0)
+            groups.append(group := offsets.DescribeShareGroupOffsetsResponseGroup(name))
+            try:
+                bound = bound_topics(await self._definition(request, name))
+                starts = await self.directory.start_offsets(name)
+            except StreamlogError as error:
+                if error.reason is not Reason.UNKNOWN_QUEUE:
+                    group.error_code = code_of(error, coordinator=True)
+                    group.error_message = error.message
+                    continue
+                bound, starts = [], {}
+            if wanted is None:
+                seen = filter(
+                    None, map(self._view.topic, filter(request.call.permit.allows, bound))
+                )
+                named = [(each.name, range(len(each.partitions))) for each in seen]
+                group.topics = [self._offsets_of(request, *each, starts) for each in named]
+            else:
+                group.topics = [
+                    self._offsets_of(request, each.topic_name, each.partitions, starts)
+                    for each in wanted
+                ]
+        return offsets.DescribeShareGroupOffsetsResponse(groups=groups)
+
+    def _offsets_of(
+        self,
+        request: Request[Any],
+        name: str,
+        numbers: Collection[int],
+        starts: dict[PartitionId, int],
+    ) -> offsets.DescribeShareGroupOffsetsResponseTopic:
+        topic, code = self._view.topic(name), ErrorCode.NONE
+        try:
+            request.call.permit.require(name)
+        except StreamlogError as error:
+            topic, code = None, code_of(error)
+        partitions = [
+            offsets.DescribeShareGroupOffsetsResponsePartition(
+                number,
+                starts.get((topic.topic_id, number), NO_OFFSET) if topic else NO_OFFSET,
+                -1,
+                code,
+            )
+            for number in numbers
+        ]
+        uuid = uuid_of(self._view, topic.topic_id) if topic else NO_UUID
+        return offsets.DescribeShareGroupOffsetsResponseTopic(name, uuid, partitions)
+
+    async def delete_offsets(
+        self, request: Request[forget.DeleteShareGroupOffsetsRequest]
+    ) -> forget.DeleteShareGroupOffsetsResponse:
+        """Unbind the topics, so that the next member starts at their ends. A queue cannot lose its last
+        topic, so it is purged instead."""
+        name = request.body.group_id
+        definition = await self._changeable(request, name)
+        bound, results = bound_topics(definition), []
+        for each in dict.fromkeys(each.topic_name for each in request.body.topics):
+            results.append(result := forget.DeleteShareGroupOffsetsResponseTopic(each))
+            try:
+                request.call.permit.require(each)
+                if not (topic := self._view.topic(each)) or each not in bound:
+                    why = f"the share group has no offsets of topic {each[:249]!r}"
+                    raise StreamlogError(Reason.UNKNOWN_TOPIC, why)
+                result.topic_id = uuid_of(self._view, topic.topic_id)
+            except StreamlogError as error:
+                result.error_code, result.error_message = code_of(error), error.message
+        if deleted := {each.topic_name for each in results if not each.error_code}:
+            if kept := [each for each in definition.bindings if each.topic not in deleted]:
+                asked = pb.AlterQueueRequest(queue=name, definition={"bindings": kept})
+                await request.native("AlterQueue", asked, pb.AlterQueueResponse)
+            else:
+                purge = pb.PurgeQueueRequest(queue=name)
+                await request.native("PurgeQueue", purge, pb.PurgeQueueResponse)
+        return forget.DeleteShareGroupOffsetsResponse(responses=results)
+
+    async def delete(self, request: Request[Any], name: str) -> None:
+        """Delete the queue of an empty share group. Its topics and dead letters stay."""
+        await self._changeable(request, name)
+        await request.native(
+            "DeleteQueue", pb.DeleteQueueRequest(queue=name), pb.DeleteQueueResponse
+        )
+
+    async def _changeable(self, request: Request[Any], name: str) -> pb.QueueDefinition:
+        definition = await self._definition(request, name)
+        if LABEL not in definition.labels:
+            why = f"no share consumer created the queue {name}: change it with `streamlog queue`"
+            raise StreamlogError(Reason.UNKNOWN_GROUP, why)
+        if (await self.directory.group(name)).group_state != EMPTY:
+            raise StreamlogError(Reason.GROUP_NOT_EMPTY, f"share group {name} still has members")
+        return definition
+
+    async def _definition(self, request: Request[Any], name: str) -> pb.QueueDefinition:
+        """Raises UNKNOWN_QUEUE, and PERMISSION_DENIED unless the user may describe the queue."""
+        self._check_may_exist(name)
+        asked = pb.DescribeQueueRequest(queue=name)
+        return (
+            await request.native("DescribeQueue", asked, pb.DescribeQueueResponse)
+        ).queue.definition
+
+    def _check_may_exist(self, name: str) -> None:
+        """Looking for a queue must not create the internal topic of queues."""
+        if self._parts.queues.coordinators.topic.known is None:
+            raise unknown_queue(name[:255])
+        try:
+            check_queue_name(name)
+        except StreamlogError:
+            raise unknown_queue(name[:255]) from None
+
+
+def offsets_not_deleted(_: object, error: StreamlogError) -> forget.DeleteShareGroupOffsetsResponse:
+    """Return the answer when the whole request is refused."""
+    return forget.DeleteShareGroupOffsetsResponse(
+        0, code_of(error, coordinator=True), error.message
+    )

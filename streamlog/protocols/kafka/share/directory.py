@@ -1,0 +1,141 @@
+"""What the coordinator of a queue knows about the share group of that name: members and start offsets.
+
+Heartbeats may come to any node, so each is reported to the queue's coordinator. The members are only
+kept in its memory, for tools to list: after a failover, the next heartbeats bring them back.
+
+Nodes send each other Kafka's own structures, wrapped in a protobuf `BytesValue`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from math import inf
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.wrappers_pb2 import BytesValue, StringValue
+
+from streamlog.coordinators.forwarding import Forwarding
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.partition import Partition
+from streamlog.protocols.kafka.api import Parts
+from streamlog.protocols.kafka.codec import decode, encode
+from streamlog.protocols.kafka.messages.share_group_describe import (
+    DescribedGroup,
+    Member,
+    ShareGroupDescribeResponse,
+)
+from streamlog.protocols.kafka.share.state import LEAVE
+from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
+from streamlog.queues.queue import Queue
+from streamlog.queues.v1.queues_pb2 import QueueChange
+
+SESSION_MS: Final = 45_000
+"""A member that has sent no heartbeat for this long is not listed."""
+MEMBERS_MAX: Final = 1_000
+"""Further members of a group work, but are not listed."""
+REPORT_TIMEOUT_MS: Final = 500
+OLDER_NODE_PAUSE_MS: Final = 60_000
+"""A coordinator of an earlier release logs each report as a defect, so reports pause after one."""
+STABLE, EMPTY = "Stable", "Empty"
+_VERSION: Final = 1
+
+
+class ShareDirectory(Forwarding[QueueCoordinator]):
+    """Both ends of these calls on one node. The caller checks the user's permissions."""
+
+    def __init__(self, parts: Parts) -> None:
+        calls = parts.queues.calls
+        super().__init__("share groups", parts.cluster.view, calls, parts.queues.coordinators)
+        self._clock, self._paused_until_ms = parts.clock, -inf
+        self._members: WeakKeyDictionary[Queue, dict[str, tuple[Member, float]]] = (
+            WeakKeyDictionary()
+        )
+        """By member id, with the time of the last heartbeat, oldest first."""
+        calls.register("ReportShareMember", BytesValue, self._note)
+        calls.register("DescribeShareGroup", StringValue, self._answer_group)
+        calls.register("ShareStartOffsets", StringValue, self._answer_start_offsets)
+
+    # At the node that took the request.
+
+    async def report(self, group: str, member: Member) -> None:
+        """Tell the coordinator of a heartbeat. It neither fails nor holds the heartbeat up for long."""
+        if self._clock.monotonic_ms() < self._paused_until_ms or not self._coordinators.topic.known:
+            return
+        told = _wrapped(DescribedGroup(group_id=group, members=[member]))
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(REPORT_TIMEOUT_MS / 1_000):
+                    to = await self._partition_of(group)
+                    await self._ask(to, "ReportShareMember", told, Empty)
+        except StreamlogError as error:
+            if error.reason is Reason.INTERNAL_ERROR:
+                self._paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
+
+    async def group(self, name: str) -> DescribedGroup:
+        """Return the state and the members, without their assignments. Raises StreamlogError."""
+        to = await self._partition_of(name)
+        return _unwrapped(
+            await self._ask(to, "DescribeShareGroup", StringValue(value=name), BytesValue)
+        )
+
+    async def start_offsets(self, name: str) -> dict[PartitionId, int]:
+        """Return for each partition the first offset that the queue is not done with."""
+        to = await self._partition_of(name)
+        told = await self._ask(to, "ShareStartOffsets", StringValue(value=name), QueueChange)
+        return {(each.topic_id, each.partition): each.offsets[0] for each in told.cursors}
+
+    # At the coordinator.
+
+    def state_of(self, queue: Queue) -> str:
+        """A native worker that waits for messages makes the group stable, too."""
+        is_used = self._live_members(queue) or queue.description().status.waiting_receivers
+        return STABLE if is_used else EMPTY
+
+    def _live_members(self, queue: Queue) -> dict[str, tuple[Member, float]]:
+        members, oldest_ms = self._members.get(queue, {}), self._clock.monotonic_ms() - SESSION_MS
+        while members and members[first := next(iter(members))][1] < oldest_ms:
+            del members[first]
+        return members
+
+    async def _note(self, at: Partition, told: BytesValue) -> Empty:
+        group = _unwrapped(told)
+        queue, (member,) = await self._coordinator(at).queue(group.group_id), group.members
+        members = self._members[queue] = self._live_members(queue)
+        members.pop(member.member_id, None)
+        if member.member_epoch != LEAVE and len(members) < MEMBERS_MAX:
+            names = member.subscribed_topic_names
+            member.subscribed_topic_names = [each for each in queue.topics if each in names]
+            members[member.member_id] = member, self._clock.monotonic_ms()
+        return Empty()
+
+    async def _answer_group(self, at: Partition, name: StringValue) -> BytesValue:
+        queue = await self._coordinator(at).queue(name.value)
+        members = [member for _, (member, _) in sorted(self._live_members(queue).items())]
+        return _wrapped(DescribedGroup(0, None, name.value, self.state_of(queue), members=members))
+
+    async def _answer_start_offsets(self, at: Partition, name: StringValue) -> QueueChange:
+        stored = await self._coordinator(at).read(lambda state: state.get(name.value))
+        if stored is None:
+            raise unknown_queue(name.value)
+        starts = {partition: min(cursor) for partition, cursor in stored.cursors.items()}
+        for message in stored.messages.values():
+            if (partition := message[:2]) in starts:
+                starts[partition] = min(starts[partition], message.offset)
+        return QueueChange(
+            cursors=[
+                {"topic_id": topic_id, "partition": number, "offsets": [offset]}
+                for (topic_id, number), offset in sorted(starts.items())
+            ]
+        )
+
+
+def _wrapped(group: DescribedGroup) -> BytesValue:
+    return BytesValue(value=encode(ShareGroupDescribeResponse(groups=[group]), _VERSION))
+
+
+def _unwrapped(data: BytesValue) -> DescribedGroup:
+    return decode(ShareGroupDescribeResponse, _VERSION, data.value).groups[0]

@@ -1,0 +1,177 @@
+"""ShareFetch and ShareAcknowledge: the queue's Receive and Settle, by partitions and offsets.
+
+Any node serves any partition, whoever leads it. A session keeps the receipt of each offset that it gave
+out; without the session a record comes again when its lease ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from itertools import islice
+from typing import Any, Final
+
+from streamlog.access.permit import UserPermit
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings import queue as limits
+from streamlog.protocols.kafka.admin.entries import grouped, invalid
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages import share_acknowledge, share_fetch
+from streamlog.protocols.kafka.share.acknowledgements import settle
+from streamlog.protocols.kafka.share.acquired import acquired
+from streamlog.protocols.kafka.share.state import CLOSE, OPEN, Partition, Session
+from streamlog.protocols.kafka.topic_ids import topic_of, uuid_of
+from streamlog.queues.core.definition import check_queue_name, check_range
+from streamlog.serving.error_mapping import to_streamlog_error
+from streamlog.v1 import queue_service_pb2 as pb
+
+PARTITIONS_MAX: Final = 10_000
+RECEIPTS_MAX: Final = limits.SETTLE_RECEIPTS_MAX
+"""A session forgets older ones. Clients hold the records of two fetches at most."""
+
+
+class _SessionRefused(Exception):
+    """The client opens a new session."""
+
+
+async def fetch(
+    parts: Parts, request: Request[share_fetch.ShareFetchRequest]
+) -> share_fetch.ShareFetchResponse:
+    """Acknowledges first. The answer has the partitions that were named, or have records or errors."""
+    body, view = request.body, parts.cluster.view
+    try:
+        session = _session(request, may_open=True)
+    except _SessionRefused as refusal:
+        return share_fetch.ShareFetchResponse(0, *refusal.args)
+    outcomes = await settle(parts, request, session)
+    answers = {
+        at: share_fetch.PartitionData(at[1], 0, None, *outcome) for at, outcome in outcomes.items()
+    }
+
+    def answer(at: Partition) -> share_fetch.PartitionData:
+        return answers.setdefault(at, share_fetch.PartitionData(at[1]))
+
+    response = share_fetch.ShareFetchResponse()
+    if body.share_session_epoch != CLOSE:
+        wanted: dict[int, list[int]] = {}
+        for uuid, run in grouped(_followed(request, session, outcomes), lambda at: at[0]).items():
+            topic = topic_of(view, uuid)
+            for at in run:
+                if topic is None:
+                    answer(at).error_code = ErrorCode.UNKNOWN_TOPIC_ID
+                elif not request.call.permit.allows(topic.name):
+                    answer(at).error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                elif not 0 <= at[1] < len(topic.partitions):
+                    answer(at).error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                else:
+                    wanted.setdefault(topic.topic_id, []).append(at[1])
+        try:
+            received = await _receive(parts, request, wanted)
+        except StreamlogError as error:
+            received, code = pb.ReceiveResponse(), _code_for_fetch(error)
+            for at in session.partitions:
+                answer(at).error_code, answer(at).error_message = code, error.message
+        response.acquisition_lock_timeout_ms = received.lease_ms
+        places = grouped(received.messages, lambda each: (each.topic, each.partition))
+        for (name, number), messages in places.items():
+            if topic := view.topic(name):
+                at = uuid_of(view, topic.topic_id), number
+                answer(at).records, answer(at).acquired_records = acquired(messages)
+                session.receipts.update(((at, each.offset), each.receipt) for each in messages)
+        for key in list(islice(session.receipts, max(0, len(session.receipts) - RECEIPTS_MAX))):
+            del session.receipts[key]
+    response.responses = [
+        share_fetch.ShareFetchableTopicResponse(uuid, [answers[at] for at in run])
+        for uuid, run in grouped(answers, lambda at: at[0]).items()
+    ]
+    return response
+
+
+async def acknowledge(
+    parts: Parts, request: Request[share_acknowledge.ShareAcknowledgeRequest]
+) -> share_acknowledge.ShareAcknowledgeResponse:
+    """Answered when it is committed."""
+    try:
+        session = _session(request, may_open=False)
+    except _SessionRefused as refusal:
+        return share_acknowledge.ShareAcknowledgeResponse(0, *refusal.args)
+    outcomes = await settle(parts, request, session)
+    return share_acknowledge.ShareAcknowledgeResponse(
+        responses=[
+            share_acknowledge.ShareAcknowledgeTopicResponse(
+                uuid, [share_acknowledge.PartitionData(at[1], *outcomes[at]) for at in run]
+            )
+            for uuid, run in grouped(outcomes, lambda at: at[0]).items()
+        ]
+    )
+
+
+def _session(request: Request[Any], *, may_open: bool) -> Session:
+    """Raises _SessionRefused, INVALID_REQUEST."""
+    body, epoch = request.body, request.body.share_session_epoch
+    check_queue_name(body.group_id or "")
+    check_range("the length of the member id", len(body.member_id or ""), 1, 255)
+    consumer = request.share_consumer.named(body.group_id, body.member_id)
+    if epoch == OPEN:
+        if not may_open:
+            why = "only ShareFetch opens a session"
+            raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
+        if any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions):
+            raise invalid("a request that opens a session (epoch 0) can not acknowledge records")
+        consumer.session = Session(receipts=consumer.session.receipts if consumer.session else {})
+    if (session := consumer.session) is None:
+        why = "the member has no session on this connection"
+        raise _SessionRefused(ErrorCode.SHARE_SESSION_NOT_FOUND, why)
+    if epoch == CLOSE:
+        consumer.session = None
+    elif epoch not in (OPEN, expected := session.epoch % (2**31 - 1) + 1):
+        why = f"the session's epoch is {epoch}, expected is {expected}"
+        raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
+    session.epoch = epoch
+    return session
+
+
+def _followed(
+    request: Request[share_fetch.ShareFetchRequest], session: Session, named: Iterable[Partition]
+) -> Iterable[Partition]:
+    """The session's partitions, changed as the request says."""
+    session.partitions.update(dict.fromkeys(named))
+    for topic in request.body.forgotten_topics_data:
+        for number in topic.partitions:
+            session.partitions.pop((topic.topic_id, number), None)
+    if len(session.partitions) > PARTITIONS_MAX:
+        request.share_consumer.session = None
+        raise invalid(
+            f"the session has more than {PARTITIONS_MAX} partitions, the most that it may"
+        )
+    return session.partitions
+
+
+async def _receive(
+    parts: Parts, request: Request[share_fetch.ShareFetchRequest], wanted: dict[int, list[int]]
+) -> pb.ReceiveResponse:
+    body, call = request.body, request.call
+    if not wanted or min(body.max_records, body.max_bytes) <= 0 or request.record_bytes_max == 0:
+        return pb.ReceiveResponse()
+    asked = pb.ReceiveRequest(
+        queue=body.group_id,
+        max_messages=min(body.max_records, limits.RECEIVE_MESSAGES_MAX),
+        wait_ms=min(max(body.max_wait_ms, 0), limits.RECEIVE_WAIT_MS_MAX),
+        partitions=[{"topic_id": id_, "partitions": numbers} for id_, numbers in wanted.items()],
+    )
+    try:
+        answer = await parts.queues.service.forward("Receive", call, asked.SerializeToString())
+    except Exception as error:
+        await asyncio.sleep(min(asked.wait_ms, 500) / 1_000)  # Clients ask again at once.
+        raise to_streamlog_error(error) from None
+    if isinstance(call.permit, UserPermit):  # A long poll may outlast a right.
+        call.permit.check_again()
+    return pb.ReceiveResponse.FromString(answer)
+
+
+def _code_for_fetch(error: StreamlogError) -> ErrorCode:
+    """Consumers fail at most other codes. If the queue is gone, a heartbeat sees to it."""
+    if error.reason is Reason.PERMISSION_DENIED:
+        return ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -1,0 +1,149 @@
+"""Holds one Kafka connection to its user's quotas (KIP-219, ADR 46).
+
+A request is served at once and charged to the user, and its answer says how long the client should
+pause. The connection's turn comes again when everything that the user owed at that moment is paid off.
+A request that arrives before its turn is treated as follows.
+
+| request | before its turn |
+|---|---|
+| keeps a member or a lease alive | is served at once, and is not counted |
+| Fetch, ShareFetch | waits for the rest of the pause, and gets no records |
+| Produce | waits for half of its timeout at most, and is then refused with a retriable error |
+| Produce with acks=0 | waits as long as it takes, because it cannot be refused |
+| any other | waits for the rest of the pause, and is served |
+
+Every wait ends when a request of the first kind arrives behind it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Final
+
+from replication.ports import Clock
+from streamlog.access.quotas import LOOK_MS, Place, UserQuotas
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import StreamlogError
+from streamlog.protocols.kafka.api import CloseConnection
+from streamlog.protocols.kafka.codec import Message
+from streamlog.protocols.kafka.frames import PRODUCE_START_BYTES, produce_terms
+from streamlog.protocols.kafka.look_ahead import LookAhead
+from streamlog.protocols.kafka.messages.share_fetch import ShareFetchRequest
+from streamlog.protocols.kafka.share.state import CLOSE
+
+SHORT_PAUSE_MS: Final = 1_000
+"""The longest pause that anybody but a producer is told. Clients pause the whole connection, and
+some send their heartbeats on it."""
+PAUSE_MS_MAX: Final = 2**31 - 1
+PRODUCE_WAIT_MS_MAX: Final = 10_000
+EARLY_MS: Final = 5_000
+"""A Produce request that cannot wait any longer is still served if its turn is this near."""
+QUIET_MS: Final = 50
+"""A client that was silent for this long after a refusal has no older requests under way."""
+UNACKNOWLEDGED_DEBT_BYTES_MAX: Final = 16 << 20
+"""Up to this debt, a request with acks=0 is served early rather than lost or left in the way."""
+
+
+class Throttle:
+    """The place of one connection in each of its user's quotas."""
+
+    def __init__(
+        self, quotas: UserQuotas, frames: LookAhead, keep_alive_keys: Collection[int], clock: Clock
+    ) -> None:
+        self.quotas, self._frames, self._keys = quotas, frames, keep_alive_keys
+        self._now_ms = clock.monotonic_ms
+        self._places: dict[Usage, Place] = {}
+        self._paused_until_ms = 0.0
+        self._refusing_until_ms = 0.0
+        self.has_member = False
+        """The connection has carried a request that keeps a member or a lease alive."""
+
+    async def admit_produce(self, size_bytes: int) -> StreamlogError | None:
+        """Wait for the turn of the next frame, a Produce request. Return its refusal, or None.
+
+        Raises CloseConnection if the client has gone: it will send the records again.
+        """
+        if self._frames.idle_ms >= QUIET_MS:
+            self._refusing_until_ms = 0
+        # The requests behind a refused one are refused too, so that its retry is stored first.
+        if self._now_ms() < self._refusing_until_ms:
+            return self.quotas.refusal(self._longest(Usage.PRODUCE)[1])
+        if self._longest(Usage.PRODUCE)[0]:
+            _, start = await self._frames.peek(PRODUCE_START_BYTES) or (0, b"")
+            acks, timeout_ms = produce_terms(start)
+            if not acks:
+                await self._wait_unacknowledged()
+            else:
+                patience_ms = min(max(timeout_ms, 0) / 2 or math.inf, PRODUCE_WAIT_MS_MAX)
+                await self._wait(Usage.PRODUCE, self._frames.arrived_ms + patience_ms)
+                if self._frames.is_closed:
+                    raise CloseConnection
+                wait_ms, usage = self._longest(Usage.PRODUCE)
+                if wait_ms > EARLY_MS:
+                    self._refusing_until_ms = self._now_ms() + EARLY_MS
+                    return self.quotas.refusal(usage)
+        self.charge(Usage.CALL, 1)
+        self.charge(Usage.PRODUCE, size_bytes)
+        return None
+
+    async def admit(self, usage: Usage, body: Message) -> bool:
+        """Hold any other request for the rest of the pause. Return whether its turn has come."""
+        if not _settles_leases(body):
+            await self._wait(usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS))
+        if self._longest(usage)[0]:
+            return False
+        self.charge(Usage.CALL, 1)
+        return True
+
+    def charge(self, usage: Usage, amount: int) -> None:
+        """Count what was served, and move the connection to the end of the line."""
+        self.quotas.charge(usage, amount)
+        self._places[usage] = self.quotas.last_place(usage)
+
+    def pause_ms(self, usage: Usage) -> int:
+        """Return the `throttle_time_ms` of an answer that is about to leave."""
+        wait_ms, cause = self._longest(usage)
+        is_producer = usage is Usage.PRODUCE and not self.has_member
+        pause_ms = min(wait_ms, PAUSE_MS_MAX if is_producer else SHORT_PAUSE_MS)
+        now_ms = self._now_ms()
+        if (added_ms := now_ms + pause_ms - max(now_ms, self._paused_until_ms)) > 0:
+            self.quotas.count_pause(cause, round(added_ms))
+            self._paused_until_ms = now_ms + pause_ms
+        return pause_ms
+
+    def _longest(self, usage: Usage) -> tuple[int, Usage]:
+        """Return the time until the turn of such a request, and the quota that decides it."""
+        waits = [(self._place(each).wait_ms(), each) for each in (usage, Usage.CALL)]
+        return max(waits, key=lambda wait: wait[0])
+
+    def _place(self, usage: Usage) -> Place:
+        if usage not in self._places:
+            self._places[usage] = self.quotas.last_place(usage)
+        return self._places[usage]
+
+    async def _wait_unacknowledged(self) -> None:
+        await self._wait(Usage.PRODUCE, math.inf)
+        while self._place(Usage.PRODUCE).owed() > UNACKNOWLEDGED_DEBT_BYTES_MAX:
+            await asyncio.sleep(LOOK_MS / 1_000)
+
+    async def _wait(self, usage: Usage, until_ms: float) -> None:
+        """Wait for the turn, but not beyond this time, and not in the way of a member."""
+        while (wait_ms := min(self._longest(usage)[0], until_ms - self._now_ms())) > 0:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(max(1, min(wait_ms, LOOK_MS)) / 1_000):
+                    if await self._frames.finds(self._keys, self.quotas.user):
+                        self.has_member = True
+                    # Behind a member's frames that do not fit, there may be a heartbeat.
+                    if self.has_member or self._frames.is_closed:
+                        return
+                    await asyncio.Event().wait()
+
+
+def _settles_leases(body: Message) -> bool:
+    return isinstance(body, ShareFetchRequest) and (
+        body.share_session_epoch == CLOSE
+        or any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions)
+    )

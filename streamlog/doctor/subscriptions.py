@@ -1,6 +1,6 @@
 """Finds the SNS subscriptions that have stopped delivering.
 
-The SQS gateway stores subscriptions in labels, as `streamlog.sqs.subscription_labels` describes. The
+The SQS gateway stores subscriptions in labels, as `streamlog.gateways.sqs.subscription_labels` describes. The
 doctor may not import the gateway, so it reads the few labels that it needs by itself.
 """
 

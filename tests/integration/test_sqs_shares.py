@@ -15,8 +15,8 @@ from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.cli.web.server import serving
 from streamlog.client import Acl, Client, Operation, ResourceType, Security
 from streamlog.client.sync import Admin
-from streamlog.sqs import application, moves
-from streamlog.sqs.keys import Keys
+from streamlog.gateways.sqs import application, moves
+from streamlog.gateways.sqs.keys import Keys
 from tests.fakes.patience import PATIENCE_S
 
 CONNECTIONS, MEMORY_BYTES, MOVES = 32, 1 << 20, 8

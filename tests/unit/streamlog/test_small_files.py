@@ -15,12 +15,12 @@ from streamlog.cli.node.resolved_settings import check_settings, read_file, reso
 from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
 from streamlog.client.connections.tls import TlsFiles
+from streamlog.gateways.sqs.keys import read_keys
 from streamlog.host.secret_file import read_password_file
 from streamlog.host.tls import Certificates
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.small_files import password_warning
-from streamlog.sqs.keys import read_keys
 
 SAVED = {
     "with a mark": lambda text: text.encode("utf-8-sig"),

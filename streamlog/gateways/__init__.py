@@ -1,0 +1,1 @@
+"""Separate processes that serve another broker's API by calling a cluster through the client."""

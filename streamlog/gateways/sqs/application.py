@@ -1,0 +1,269 @@
+"""The ASGI application: from an HTTP request to its action, and back."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+from uuid import uuid4
+
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.types import Receive, Scope, Send
+
+from streamlog.client import ClientError
+from streamlog.client.tasks import Tasks
+from streamlog.gateways.sqs import (
+    move_tasks,
+    permissions,
+    protocols,
+    publishing,
+    queues,
+    receiving,
+    sending,
+    signatures,
+    subscriptions,
+    topics,
+)
+from streamlog.gateways.sqs.call import Action, Call
+from streamlog.gateways.sqs.errors import AwsError, as_aws_error
+from streamlog.gateways.sqs.fan_out import SAVE_S, FanOut
+from streamlog.gateways.sqs.keys import Keys
+from streamlog.gateways.sqs.log import Log
+from streamlog.gateways.sqs.moves import Moves
+from streamlog.gateways.sqs.parameters import Parameters
+from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.resources import ACCOUNT, SNS, SQS
+from streamlog.gateways.sqs.signatures import Signature, Signed
+from streamlog.gateways.sqs.store import Store
+from streamlog.model.shares import ANONYMOUS, Shares
+
+BODY_BYTES_MAX: Final = 4 << 20
+"""A message of 1 MiB grows up to threefold in a form or in JSON."""
+HELD_BYTES_MAX: Final = 256 << 20
+"""The limit for the bodies of all requests in progress, which users share."""
+SMALL_BODY_BYTES: Final = 16 << 10
+"""With keys, this much of a body is not counted. The limit on connections bounds it."""
+CONNECTIONS_MAX: Final = 4_096
+THREAD_BYTES: Final = 64 << 10
+"""A larger form is decoded off the event loop."""
+_REFUSALS: Final = (
+    "IncompleteSignature",
+    "InvalidClientTokenId",
+    "MissingAuthenticationToken",
+    "RequestExpired",
+    "SignatureDoesNotMatch",
+)
+_ANYBODY: Final = Signature("", "", "us-east-1", "", "", "")
+
+
+async def _get_caller_identity(call: Call) -> Result:
+    """Tools ask for the account before they make ARNs."""
+    arn = f"arn:aws:iam::{ACCOUNT}:user/{call.key_id}"
+    return {"Account": ACCOUNT, "UserId": call.key_id, "Arn": arn}
+
+
+ACTIONS: Final[Mapping[str, Mapping[str, Action]]] = {
+    SQS: {
+        **queues.ACTIONS,
+        **sending.ACTIONS,
+        **receiving.ACTIONS,
+        **move_tasks.ACTIONS,
+        **permissions.ACTIONS,
+    },
+    SNS: {**topics.ACTIONS, **subscriptions.ACTIONS, **publishing.ACTIONS, **permissions.ACTIONS},
+    "sts": {"GetCallerIdentity": _get_caller_identity},
+}
+
+
+class _Exchange:
+    """One request, and what is known of it so far."""
+
+    def __init__(self, request: Request) -> None:
+        self.request, self.body = request, bytearray()
+        self.signature = signatures.parse(request.headers.get("authorization", ""))
+        self.account, self.charged_bytes = ANONYMOUS, 0
+        """Whose share of the memory holds the body, and how much of it."""
+        self.address = request.client.host if request.client else ""
+        self.target = request.headers.get("x-amz-target", "")
+        signed_for = self.signature.service if self.signature else ""
+        self.service = signed_for if signed_for in ACTIONS and not self.target else SQS
+        self.action = self.target.removeprefix("AmazonSQS.")
+
+    def response(self, result: Result | AwsError) -> Response:
+        if self.target:
+            return Response(*protocols.json_answer(result, str(uuid4())))
+        return Response(*protocols.xml_answer(result, str(uuid4()), self.service, self.action))
+
+
+class Application:
+    """Of one gateway; it follows the file of keys until `aclose`."""
+
+    def __init__(self, keys: Keys, connections_max: int = CONNECTIONS_MAX) -> None:
+        report = asyncio.get_running_loop().call_exception_handler
+        self._keys = keys
+        self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
+        self._log, self._moves = Log(), Moves()
+        self._fan_out = FanOut(keys, self._tasks, self._log)
+        for task in (keys.follow(), self._log.flush_forever(), self._fan_out.sweep_forever()):
+            self._tasks.start(task)
+        self._memory = Shares(HELD_BYTES_MAX)
+        # A request in progress, such as a long poll, keeps its connection. Even with the reserve,
+        # some connections must be left over, so that a new caller can be told from the others.
+        self._requests = Shares(connections_max * 3 // 4 if keys.are_checked else connections_max)
+        self.stopping = asyncio.Event()
+        """When it is set, long polls are answered at once."""
+
+    async def aclose(self) -> None:
+        """End the tasks that outlive calls."""
+        await self._tasks.close()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SAVE_S):
+                await self._fan_out.save_all()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        exchange = _Exchange(Request(scope, receive))
+        try:
+            if scope["path"] == "/health":
+                response: Response = PlainTextResponse("ok\n")
+            else:
+                response = exchange.response(await self._answer(exchange))
+        except (AwsError, ClientError) as error:
+            if (told := as_aws_error(error)).name in _REFUSALS:
+                self._log_refusal(exchange, told)
+            response = exchange.response(told)
+        except ClientDisconnect:
+            return
+        except Exception:
+            defect = AwsError("InternalFailure", "The gateway failed; its log says how.")
+            await exchange.response(defect)(scope, receive, send)
+            raise
+        finally:
+            self._memory.give(exchange.account, exchange.charged_bytes)
+        await response(scope, receive, send)
+
+    async def _answer(self, exchange: _Exchange) -> Result:
+        signature = await self._authenticated(exchange)
+        store = self._keys.store(signature.key_id)
+        user = await store.identify() if self._keys.are_checked else ANONYMOUS
+        self._charge(exchange, user)
+        if not self._requests.fits(user):
+            why = f"The gateway has too many requests in progress{self._requests.explain(user)}."
+            raise AwsError("RequestThrottled", why)
+        with self._requests.holding(user):
+            return await self._carry_out(exchange, signature, store)
+
+    async def _carry_out(self, exchange: _Exchange, signature: Signature, store: Store) -> Result:
+        request = exchange.request
+        if exchange.target:
+            values = protocols.decode_json(bytes(exchange.body))
+        else:
+            values = await _form(store, request.scope["query_string"] + b"&" + exchange.body)
+            exchange.action = Parameters(values).text("Action")
+            exchange.service = protocols.VERSIONS.get(
+                Parameters(values).text("Version"), exchange.service
+            )
+        service, action = exchange.service, exchange.action
+        if not action:
+            raise AwsError(
+                "MissingAction", "This is streamlog's gateway for SQS and SNS; name an Action."
+            )
+        if action not in ACTIONS[service]:
+            raise AwsError(
+                "InvalidAction", f"The action {action:.100} is not valid for this endpoint."
+            )
+        call = Call(
+            service,
+            action,
+            Parameters(values),
+            store,
+            key_id=signature.key_id[:128] or ACCOUNT,
+            region=signature.region,
+            origin=_origin(request),
+            path=request.scope["path"],
+            tasks=self._tasks,
+            fan_out=self._fan_out,
+            moves=self._moves,
+            interruptions=(request.receive, self.stopping.wait),
+        )
+        return await ACTIONS[service][action](call)
+
+    def _log_refusal(self, exchange: _Exchange, error: AwsError) -> None:
+        """The cluster's audit log does not have this request, or only with the gateway's address."""
+        key_id = exchange.signature.key_id if exchange.signature else ""
+        self._log.warn(
+            "login_refused",
+            exchange.address,
+            address=exchange.address,
+            forwarded_for=exchange.request.headers.get("x-forwarded-for", ""),
+            # A caller who has swapped the id and the secret must not have the secret logged.
+            key_id=key_id if re.fullmatch("[0-9a-f]{16}|", key_id) else "(not a key id)",
+            reason=error.name,
+        )
+
+    async def _authenticated(self, exchange: _Exchange) -> Signature:
+        """Reads the body, unless the request is refused without it."""
+        request, signature = exchange.request, exchange.signature
+        if not self._keys.are_checked:
+            # Else any web page could use a gateway on its reader's machine.
+            if request.method != "POST" or "origin" in request.headers:
+                why = "Without signatures, the gateway takes only POST, and nothing from browsers."
+                raise AwsError("AccessDenied", why)
+            await self._read(exchange, ANONYMOUS)
+            return signature or _ANYBODY
+        if signature is None:
+            name = (
+                "IncompleteSignature"
+                if "authorization" in request.headers
+                else "MissingAuthenticationToken"
+            )
+            raise AwsError(
+                name, "Sign the request with Signature Version 4, in the header Authorization."
+            )
+        secret, scope = self._keys.secret(signature.key_id), request.scope
+        # Anyone can name a key. Until the signature is checked, that must not use its user's share.
+        claimed = self._keys.store(signature.key_id).user or signature.key_id
+        await self._read(exchange, f"{claimed} at {exchange.address}")
+        parts = scope["raw_path"], scope["query_string"], scope["headers"], bytes(exchange.body)
+        signatures.verify(signature, Signed(request.method, *parts), secret, time.time())
+        return signature
+
+    async def _read(self, exchange: _Exchange, account: str) -> None:
+        async for chunk in exchange.request.stream():
+            if len(exchange.body) + len(chunk) > BODY_BYTES_MAX:
+                raise AwsError(
+                    "RequestEntityTooLarge", f"A request may have {BODY_BYTES_MAX} bytes."
+                )
+            exchange.body += chunk
+            self._charge(exchange, account)
+
+    def _charge(self, exchange: _Exchange, account: str) -> None:
+        """Count the body as it is now against an account. Raises AwsError if it does not fit."""
+        self._memory.give(exchange.account, exchange.charged_bytes)
+        exchange.account, exchange.charged_bytes = account, 0
+        size_bytes = len(exchange.body) - (SMALL_BODY_BYTES if self._keys.are_checked else 0)
+        if size_bytes > 0:
+            if not self._memory.fits(account, size_bytes):
+                raise AwsError(
+                    "ServiceUnavailable", "The gateway holds too many requests; try again."
+                )
+            self._memory.take(account, size_bytes)
+            exchange.charged_bytes = size_bytes
+
+
+async def _form(store: Store, form: bytes) -> dict[str, Any]:
+    if len(form) > THREAD_BYTES:
+        return await store.in_thread(partial(protocols.decode_form, form))
+    return protocols.decode_form(form)
+
+
+def _origin(request: Request) -> str:
+    """It goes back to the caller only, who may therefore say what it likes."""
+    scheme = (
+        "https" if request.headers.get("x-forwarded-proto") == "https" else request.scope["scheme"]
+    )
+    return f"{scheme}://{request.headers.get('host', 'localhost')}"

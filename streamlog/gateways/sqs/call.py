@@ -1,0 +1,181 @@
+"""What an action gets, and what the actions of both services do alike. All raise AwsError."""
+
+from __future__ import annotations
+
+import re
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from streamlog.client import ClientError
+from streamlog.client.tasks import Tasks
+from streamlog.gateways.sqs.errors import AwsError, as_aws_error, invalid, missing, no_queue
+from streamlog.gateways.sqs.fan_out import FanOut
+from streamlog.gateways.sqs.moves import Moves
+from streamlog.gateways.sqs.parameters import Parameters
+from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.resources import ACCOUNT, SNS, SQS, TAG, Resource, name_in_arn, prefixed
+from streamlog.gateways.sqs.store import Store
+
+BATCH_MAX: Final = 10
+T = TypeVar("T")
+Failure = AwsError | ClientError
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """One request."""
+
+    service: str
+    action: str
+    parameters: Parameters
+    store: Store
+    key_id: str
+    region: str
+    origin: str
+    """Scheme and host by which the caller reached the gateway."""
+    path: str
+    tasks: Tasks
+    """Outlive the call."""
+    fan_out: FanOut
+    moves: Moves
+    interruptions: Sequence[Callable[[], Awaitable[object]]]
+    """One returns when the caller has left, one when the gateway stops."""
+
+    def arn(self, service: str, name: str) -> str:
+        """In the caller's region."""
+        return f"arn:aws:{service}:{self.region}:{ACCOUNT}:{name}"
+
+    def url(self, name: str) -> str:
+        """Of a queue."""
+        return f"{self.origin}/{ACCOUNT}/{name}"
+
+    def queue_name(self) -> str:
+        """Return the name in QueueUrl, or else in the request's path."""
+        if not (url := self.parameters.text("QueueUrl") or self.path.strip("/")):
+            raise missing("QueueUrl")
+        return url.rstrip("/").rpartition("/")[2]
+
+    async def queue(self, *, cached: bool = False) -> Resource:
+        """Return the queue that the request names."""
+        if (queue := await self.store.find(SQS, self.queue_name(), cached=cached)) is None:
+            raise no_queue()
+        return queue
+
+    async def topic(self, parameter: str = "TopicArn") -> Resource:
+        """Never cached: a subscription counts at every gateway from the moment it is made."""
+        if not (name := name_in_arn(SNS, arn := self.parameters.required(parameter))):
+            raise invalid(parameter, arn, f"It must look like {self.arn(SNS, 'NAME')}")
+        if (topic := await self.store.find(SNS, name)) is None:
+            raise AwsError("NotFound", "Topic does not exist")
+        return topic
+
+    def page(self, items: Mapping[str, T], size: int) -> tuple[list[T], str | None]:
+        """Of items by unique keys, and the NextToken. Deleting meanwhile makes none be skipped."""
+        try:
+            after = urlsafe_b64decode(token := self.parameters.text("NextToken")).decode()
+        except ValueError:
+            raise invalid("NextToken", token, "It must be one that an answer gave") from None
+        keys = sorted(key for key in items if key > after)
+        following = urlsafe_b64encode(keys[size - 1].encode()).decode() if keys[size:] else None
+        return [items[key] for key in keys[:size]], following
+
+    def entries(self, name: str = "Entries") -> dict[str, Parameters]:
+        """Of a batch, by their ids."""
+        given, entries = self.parameters.structures(name), dict[str, Parameters]()
+        if not given:
+            why = f"There should be at least one {self.action}RequestEntry in the request."
+            raise AwsError("EmptyBatchRequest", why)
+        if len(given) > BATCH_MAX:
+            why = f"Maximum number of entries per request are 10. You have sent {len(given)}."
+            if self.service == SNS:
+                why = "The batch request contains more entries than permissible."
+            raise AwsError("TooManyEntriesInBatchRequest", why)
+        for entry in given:
+            if not re.fullmatch("[A-Za-z0-9_-]{1,80}", id_ := entry.text("Id")):
+                raise AwsError(
+                    "InvalidBatchEntryId",
+                    "A batch entry id can only contain alphanumeric characters, hyphens and"
+                    " underscores. It can be at most 80 letters long.",
+                )
+            if entries.setdefault(id_, entry) is not entry:
+                why = f"Id {id_} repeated."
+                if self.service == SNS:
+                    why = "Two or more batch entries in the request have the same Id."
+                raise AwsError("BatchEntryIdsNotDistinct", why)
+        return entries
+
+    async def batch(
+        self,
+        entries: Mapping[str, Parameters],
+        check: Callable[[Parameters], T],
+        carry_out: Callable[[list[T]], Awaitable[Sequence[Result | Failure]]],
+    ) -> Result:
+        """Carry out the entries that pass a check, and tell of each."""
+        outcomes: dict[str, Result | Failure] = {}
+        checked = {}
+        for id_, entry in entries.items():
+            try:
+                checked[id_] = check(entry)
+            except AwsError as refusal:
+                outcomes[id_] = refusal
+        outcomes.update(zip(checked, await carry_out([*checked.values()]), strict=True))
+        successful, failed = [], []
+        for id_ in entries:
+            if isinstance(outcome := outcomes[id_], Failure):
+                error = as_aws_error(outcome)
+                told = {"Code": error.code(self.service), "Message": error.message}
+                failed.append({"Id": id_, "SenderFault": error.status < 500, **told})
+            else:
+                successful.append({"Id": id_, **outcome})
+        return {"Successful": successful, "Failed": failed}
+
+
+Action = Callable[[Call], Awaitable[Result]]
+
+
+def only(outcomes: Sequence[T | Failure]) -> T:
+    """The outcome of a batch of one; a failure is raised."""
+    if isinstance(outcome := outcomes[0], Failure):
+        raise outcome
+    return outcome
+
+
+def raise_failure(outcomes: Iterable[object]) -> None:
+    """The first, if there is any."""
+    for each in outcomes:
+        if isinstance(each, Failure):
+            raise each
+
+
+def check_batch_size(entries: Mapping[str, Parameters], body: str, most_bytes: int) -> None:
+    """Of their bodies and attributes together."""
+    size = sum(len(each.text(body).encode()) for each in entries.values()) + sum(
+        len((name + each.text("DataType") + each.text("StringValue")).encode())
+        + len(each.text("BinaryValue").rstrip("=")) * 3 // 4
+        for entry in entries.values()
+        for name, each in entry.structure_map("MessageAttributes").items()
+    )
+    if size > most_bytes:
+        why = (
+            f"Batch requests cannot be longer than {most_bytes} bytes. You have sent {size} bytes."
+        )
+        raise AwsError("BatchRequestTooLong", why)
+
+
+def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:
+    """None removes a tag."""
+    for key, value in tags.items():
+        if not 1 <= len(key) <= 128:
+            raise bad_tag_key()
+        if len(value or "") > 256:
+            raise invalid("Tags", value, "A tag's value may have 256 characters")
+    return prefixed(TAG, tags)
+
+
+def bad_tag_key() -> AwsError:
+    """It is too short or too long."""
+    return AwsError(
+        "InvalidParameterValue", "Tag keys must be between 1 and 128 characters in length."
+    )

@@ -1,0 +1,154 @@
+"""Delivers the messages of one subscription from its topic's log, with the permissions of its owner.
+
+Several gateways may do this at the same time without a lock. Each stores the copies in the order of
+the log, and a queue ignores a copy that it already has, so the queue gets them once and in order.
+
+Invariant: `position` passes a message only when its copy is stored, or no queue exists to take it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+from typing import Final
+
+from streamlog.client import AuthenticationFailed, ClientError
+from streamlog.gateways.sqs.keys import Keys
+from streamlog.gateways.sqs.log import Log
+from streamlog.gateways.sqs.notifications import Notification, deliver, in_steps
+from streamlog.gateways.sqs.resources import SNS, Labels, Resource
+from streamlog.gateways.sqs.store import CACHE_S, Store
+from streamlog.gateways.sqs.subscription_labels import PROOFS_MAX, Subscription, subscriptions_of
+
+RETRY_S: Final = 1.0
+"""After a failure, new messages start no further attempt for this long."""
+_ADOPT: Final = "Call Subscribe again to become its owner."
+
+
+class Held(Exception):
+    """This gateway has no login under which it may deliver a subscription's messages."""
+
+
+class Courier:
+    """The state of one subscription's deliveries in one gateway."""
+
+    def __init__(self, keys: Keys, log: Log, topic: Resource, subscription: Subscription) -> None:
+        self._keys, self._log = keys, log
+        self.topic, self.subscription = topic, subscription
+        self.position = self._goal = subscription.position
+        self.problem = ""
+        """Why the last attempt failed. It is empty after a success."""
+        self.denial = ""
+        """Why the owner may not store the position. Without that, deliveries would be repeated."""
+        self.is_running = self.is_late = False
+        self._retry_s, self._proven_claim = 0.0, ""
+        self._progress = asyncio.Event()
+
+    def update(self, topic: Resource, subscription: Subscription) -> None:
+        """Take over a description of the topic, unless a newer one is known."""
+        if topic.described_s >= self.topic.described_s:
+            self.topic, self.subscription = topic, subscription
+        self.position = max(self.position, subscription.position)
+
+    def aim_at(self, end_offset: int) -> bool:
+        """Ask for all messages below an offset. If this returns True, the caller must start `run`."""
+        self._goal = max(self._goal, end_offset)
+        if self.is_running or self.position >= self._goal or time.monotonic() < self._retry_s:
+            return False
+        self.is_running = True
+        return True
+
+    async def reached(self, end_offset: int) -> None:
+        """Wait until all messages below an offset are delivered, or the attempt has failed."""
+        while self.is_running and self.position < end_offset:
+            await self._progress.wait()
+
+    async def run(self) -> None:
+        """Deliver until the goal is reached or something fails."""
+        try:
+            while self.position < self._goal:
+                await self._deliver_next(await self.login())
+            self.problem, self.is_late = "", False
+        except (Held, ClientError) as error:
+            if str(error) != self.problem:
+                self._warn("subscription_held", str(error))
+            self.problem, self._retry_s = str(error), time.monotonic() + RETRY_S
+        finally:
+            self.is_running = False
+            self._advance(self.position)
+
+    async def login(self) -> Store:
+        """Return a store with the owner's permissions. Raises Held."""
+        subscription, keys = self.subscription, self._keys
+        owner, claim = subscription.owner, subscription.claim(self.topic)
+        if not (stores := await keys.logins_of(owner)):
+            if not owner:
+                raise Held(f"The subscription has no owner. {_ADOPT}")
+            raise Held(
+                f"This gateway has no valid key of the owner, {owner}. If that user was deleted, call"
+                " Subscribe again as another user. Otherwise, add one of its keys to the keys file."
+            )
+        if owner and keys.are_checked and claim != self._proven_claim:
+            proofs = {subscription.proof, *subscription.further_proofs}
+            if not any(each.sign(claim) in proofs for each in stores):
+                raise Held(
+                    f"No key of {owner} at this gateway has signed the subscription. {_ADOPT}"
+                )
+            self._proven_claim = claim
+        return stores[-1]
+
+    async def unsaved_labels(self) -> Labels:
+        """Return the change that stores the position and signs with the owner's newest keys, if any.
+
+        Call `login` first, which checks that the owner has signed the subscription before.
+        """
+        saved = self.subscription
+        proofs = saved.further_proofs
+        if saved.proof and (claim := saved.claim(self.topic)) == self._proven_claim:
+            newest = (await self._keys.logins_of(saved.owner))[-PROOFS_MAX // 2 :]
+            own = [proof for each in newest if (proof := each.sign(claim)) != saved.proof]
+            if not {*own} <= {*proofs}:
+                proofs = tuple(dict.fromkeys((*own, *proofs)))[:PROOFS_MAX]
+        now = replace(saved, position=self.position, further_proofs=proofs)
+        return now.progress_label(self.topic) if now != saved or self.denial else {}
+
+    async def _deliver_next(self, store: Store) -> None:
+        if self.denial:
+            raise Held(self.denial)
+        try:
+            async with store.deliveries:
+                if time.monotonic() - self.topic.described_s > CACHE_S:
+                    await self._refresh(store)  # The owner may have changed, so log in again.
+                    if self.position >= self._goal or await self.login() is not store:
+                        return
+                topic, subscription = self.topic, self.subscription
+                records, end_offset = await store.reader.read(topic, self.position, self._goal)
+                found = (Notification.from_record(topic, each) for each in records)
+                for step in in_steps([each for each in found if each.is_for(subscription)]):
+                    if dropped := await deliver(store, subscription, step):
+                        self._warn("messages_dropped", dropped)
+                    self._advance(step[-1].offset + 1)
+                self._advance(end_offset)
+        except AuthenticationFailed:
+            store.forget_user()  # The key was revoked. The owner may have another one.
+            raise
+
+    async def _refresh(self, store: Store) -> None:
+        """Learn of changes that other gateways made, and give up if the subscription is gone."""
+        topic = await store.find(SNS, self.topic.name, cached=True)
+        is_same = topic and topic.description.created_at_ms == self.topic.description.created_at_ms
+        if topic and is_same and (found := subscriptions_of(topic).get(self.subscription.id)):
+            self.update(topic, found)
+        else:
+            self._goal = self.position
+
+    def _advance(self, position: int) -> None:
+        self.position = max(self.position, position)
+        self._progress.set()
+        self._progress = asyncio.Event()
+
+    def _warn(self, event: str, reason: str) -> None:
+        subscription = self.subscription
+        where = {"topic": self.topic.name, "subscription": subscription.id}
+        self._log.warn(event, subscription.owner, **where, owner=subscription.owner, reason=reason)

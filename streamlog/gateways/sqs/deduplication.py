@@ -1,0 +1,89 @@
+"""The record ids that deduplicate the messages of a FIFO queue or topic.
+
+A record id depends on the deduplication scope, so ids from before a change of the scope do not match
+those after it. Each change therefore ends an *epoch* at a known offset. For as long as the ids of that
+epoch are remembered, a sender first stores an expired record under the old id. If the cluster answers
+with an offset below the epoch's end, the message is a duplicate.
+
+A purge starts a new epoch and forgets the earlier ones, so that a purged message can be sent again.
+"""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha256
+from secrets import token_hex
+from typing import Final, NamedTuple
+
+from streamlog.gateways.sqs.errors import AwsError
+from streamlog.gateways.sqs.messages import Message
+from streamlog.gateways.sqs.resources import Labels, Resource
+
+WINDOW_MS: Final = 300_000
+"""How long a topic remembers a record id."""
+CLOCK_MARGIN_MS: Final = 60_000
+EARLIER_EPOCHS_MAX: Final = 5
+SCOPE_ATTRIBUTES: Final = ("DeduplicationScope", "FifoThroughputScope")
+"""The name of the scope for a queue, and for a topic."""
+_CURRENT: Final = "deduplication.epoch"
+_EARLIER: Final = "deduplication.earlier"
+_STORED_EPOCH: Final = re.compile(r"([0-9a-f]*),([01]),([0-9]{1,19}),([0-9]{1,19})")
+
+
+class Epoch(NamedTuple):
+    """A period in which record ids were derived in one way. The first epoch has an empty name."""
+
+    name: str
+    is_per_group: bool
+    end_offset: int = 0
+    ended_ms: int = 0
+
+    def record_id(self, message: Message) -> str:
+        """Return the id that the message has in this epoch."""
+        group = message.group if self.is_per_group else b""
+        suffix = f" {self.name}".encode() if self.name else b""
+        token = message.system["MessageDeduplicationId"].encode()
+        return sha256(token + b" " + group + suffix).hexdigest()
+
+
+def current_epoch(resource: Resource) -> Epoch:
+    """Return the epoch of the messages that are sent now."""
+    is_per_group = any(
+        resource.attribute(name).lower() == "messagegroup" for name in SCOPE_ATTRIBUTES
+    )
+    return Epoch(resource.description.labels.get(_CURRENT, ""), is_per_group)
+
+
+def earlier_epochs(resource: Resource, now_ms: int) -> list[Epoch]:
+    """Return the ended epochs whose ids the topic may still remember, oldest first."""
+    stored = _STORED_EPOCH.findall(resource.description.labels.get(_EARLIER, ""))
+    epochs = [Epoch(name, flag == "1", int(end), int(ms)) for name, flag, end, ms in stored]
+    recent = [each for each in epochs if now_ms - each.ended_ms < WINDOW_MS + CLOCK_MARGIN_MS]
+    return recent[-EARLIER_EPOCHS_MAX:]
+
+
+def changes_scope(resource: Resource, attributes: dict[str, str], now_ms: int) -> bool:
+    """Return whether setting these attributes ends the epoch. Raises AwsError if too many have ended."""
+    is_per_group = current_epoch(resource).is_per_group
+    given = [attributes[name].lower() for name in SCOPE_ATTRIBUTES if name in attributes]
+    if all((scope == "messagegroup") == is_per_group for scope in given):
+        return False
+    if len(earlier_epochs(resource, now_ms)) >= EARLIER_EPOCHS_MAX:
+        why = f"The deduplication scope can change {EARLIER_EPOCHS_MAX} times in six minutes."
+        raise AwsError("RequestThrottled", why)
+    return True
+
+
+def end_epoch(resource: Resource, end_offset: int, now_ms: int) -> Labels:
+    """Return the labels that start a new epoch and keep the ids below `end_offset` in force."""
+    ended = current_epoch(resource)._replace(end_offset=end_offset, ended_ms=now_ms)
+    texts = (
+        f"{each.name},{each.is_per_group:d},{each.end_offset},{each.ended_ms}"
+        for each in (*earlier_epochs(resource, now_ms), ended)
+    )
+    return {_CURRENT: token_hex(4), _EARLIER: " ".join(texts)}
+
+
+def forget_ids() -> Labels:
+    """Return the labels that start a new epoch in which no earlier message counts."""
+    return {_CURRENT: token_hex(4), _EARLIER: None}

@@ -1,0 +1,214 @@
+"""The filter policies of SNS, compiled to functions.
+
+A policy's keys must all match, and a key matches when one of its conditions holds for one of its values.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Iterator, Mapping
+from fnmatch import translate
+from ipaddress import ip_address, ip_network
+from math import prod
+from typing import Any, Final, NamedTuple
+
+from streamlog.gateways.sqs.errors import AwsError
+from streamlog.gateways.sqs.messages import Attribute
+from streamlog.gateways.sqs.parameters import parse_json
+
+KEYS_MAX: Final = 5
+COMBINATIONS_MAX: Final = 150
+DEPTH_MAX: Final = 20
+NUMBER_MAX: Final = 10**9
+WILDCARDS_MAX: Final = 3
+_ABSENT: Final = object()
+_COMPARISONS: Final = {
+    "=": operator.eq,
+    "<": operator.lt,
+    "<=": operator.le,
+    ">": operator.gt,
+    ">=": operator.ge,
+}
+
+Test = Callable[[Any], bool]
+
+
+class _Policy(NamedTuple):
+    test: Test
+    keys: int
+    combinations: int
+
+
+def compiled(text: str, *, on_body: bool) -> Test:
+    """Whether a parsed body, or `values_of` the attributes, pass. Raises AwsError."""
+    policy = _policy(parse_json(text), on_body, level=1, depth=1)
+    if policy.keys > KEYS_MAX:
+        raise _invalid(f"Filter policy can not have more than {KEYS_MAX} keys")
+    if policy.combinations > COMBINATIONS_MAX:
+        raise _invalid("Filter policy is too complex")
+    return policy.test
+
+
+def values_of(attributes: Mapping[str, Attribute]) -> dict[str, Any]:
+    """As a policy sees them. It does not see binary ones."""
+
+    def value(attribute: Attribute) -> Any:
+        if attribute.type.startswith("Number"):
+            return float(attribute.text)
+        parsed = parse_json(attribute.text) if attribute.type == "String.Array" else None
+        return attribute.text if parsed is None else parsed
+
+    return {name: value(each) for name, each in attributes.items() if not each.is_binary}
+
+
+def _policy(policy: object, on_body: bool, level: int, depth: int) -> _Policy:
+    """`level` counts nested keys, `depth` also each $or."""
+    if not isinstance(policy, dict) or not policy or depth > DEPTH_MAX:
+        raise _invalid(f"It must be made of objects with keys, at most {DEPTH_MAX} deep")
+    parts = [_key(key, wanted, on_body, level, depth) for key, wanted in policy.items()]
+    return _Policy(
+        lambda found: all(each.test(found) for each in parts),
+        sum(each.keys for each in parts),
+        prod(each.combinations for each in parts),
+    )
+
+
+def _key(key: str, wanted: object, on_body: bool, level: int, depth: int) -> _Policy:
+    if key == "$or" and isinstance(wanted, list) and len(wanted) > 1:
+        choices = [_policy(each, on_body, level, depth + 1) for each in wanted]
+        return _Policy(
+            lambda found: any(each.test(found) for each in choices),
+            max(each.keys for each in choices),
+            sum(each.combinations for each in choices),
+        )
+    if isinstance(wanted, dict):
+        if not on_body:
+            raise _invalid(
+                "Filter policy scope MessageAttributes does not support nested filter policy"
+            )
+        inner = _policy(wanted, on_body, level + 1, depth + 1)
+        return inner._replace(test=lambda found: any(map(inner.test, _values(found, key))))
+    if not isinstance(wanted, list) or not wanted:
+        raise _invalid(f'"{key:.100}" must be an object or an array that is not empty')
+    tests = list(map(_condition, wanted))
+    return _Policy(
+        lambda found: any(test(each) for each in _values(found, key) for test in tests),
+        1,
+        len(tests) * level,
+    )
+
+
+def _values(found: object, key: str) -> Iterator[Any]:
+    """Arrays count as their elements, however deep."""
+    value = found.get(key, _ABSENT) if isinstance(found, dict) else _ABSENT
+    left = [_ABSENT if value == [] else value]
+    while left:
+        if isinstance(each := left.pop(), list):
+            left += each
+        else:
+            yield each
+
+
+def _condition(wanted: object) -> Test:
+    if not isinstance(wanted, dict):
+        return _equal(wanted)
+    if len(wanted) != 1:
+        raise _invalid("A match expression must have one key")
+    ((name, operand),) = wanted.items()
+    if name == "exists":
+        if not isinstance(operand, bool):
+            raise _invalid("exists match pattern must be either true or false.")
+        return lambda value: _is_leaf(value) == operand
+    if name == "numeric":
+        return _numeric(operand)
+    if name == "anything-but":
+        excluded = list(_excluded(operand))
+        return lambda value: _is_leaf(value) and not any(test(value) for test in excluded)
+    return _of_text(name, operand)
+
+
+def _is_leaf(value: object) -> bool:
+    return value is not _ABSENT and not isinstance(value, dict)
+
+
+def _equal(wanted: object) -> Test:
+    if _is_number(wanted):
+        return _numeric(["=", wanted])
+    if isinstance(wanted, list | dict):
+        raise _invalid("Match value must be String, number, true, false, or null")
+    return lambda value: type(value) is type(wanted) and value == wanted
+
+
+def _excluded(operand: Any) -> Iterator[Test]:
+    if operand in ([], {}):
+        raise _invalid("anything-but must not be empty")
+    if isinstance(operand, dict):
+        for name, texts in operand.items():
+            yield from (_of_text(name, t) for t in (texts if isinstance(texts, list) else [texts]))
+    else:
+        yield from map(_equal, operand if isinstance(operand, list) else [operand])
+
+
+def _of_text(name: str, operand: object) -> Test:
+    makers: dict[str, Callable[[str], Callable[[str], object]]] = {
+        "prefix": lambda start: lambda text: text.startswith(start),
+        "suffix": lambda end: lambda text: text.endswith(end),
+        "equals-ignore-case": lambda other: lambda text: text.lower() == other.lower(),
+        "wildcard": _wildcard,
+        "cidr": _cidr,
+    }
+    if name not in makers:
+        raise _invalid(f"Unrecognized match type {name:.100}")
+    if not isinstance(operand, str):
+        raise _invalid(f"{name} match pattern must be a string")
+    test = makers[name](operand)
+    return lambda value: isinstance(value, str) and bool(test(value))
+
+
+def _wildcard(pattern: str) -> Callable[[str], object]:
+    if pattern.count("*") > WILDCARDS_MAX:
+        raise _invalid(f"A wildcard pattern may have {WILDCARDS_MAX} of *")
+    return re.compile(translate(re.sub(r"[?\[]", r"[\g<0>]", pattern))).match
+
+
+def _cidr(block: str) -> Callable[[str], bool]:
+    try:
+        network = ip_network(block, strict=False)
+    except ValueError:
+        raise _invalid(f"{block:.100} is no CIDR block, such as 10.0.0.0/24") from None
+
+    def test(text: str) -> bool:
+        try:
+            return ip_address(text) in network
+        except ValueError:
+            return False
+
+    return test
+
+
+def _numeric(operand: Any) -> Test:
+    """Numbers count to five digits after the point."""
+    match operand:
+        case [str(sign), bound] if sign in _COMPARISONS:
+            bounds = [(sign, bound)]
+        case [">" | ">=" as above, least, "<" | "<=" as below, most]:
+            bounds = [(above, least), (below, most)]
+        case _:
+            raise _invalid('numeric must be like ["=", 5], ["<", 5] or [">", 0, "<=", 5]')
+    if not all(_is_number(bound) and abs(bound) <= NUMBER_MAX for _, bound in bounds):
+        raise _invalid(f"A number must be from -{NUMBER_MAX} to {NUMBER_MAX}, without quotes")
+    if len(bounds) == 2 and bounds[0][1] >= bounds[1][1]:
+        raise _invalid("Bottom must be less than top")
+    return lambda value: (
+        _is_number(value)
+        and all(_COMPARISONS[sign](round(value, 5), round(bound, 5)) for sign, bound in bounds)
+    )
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def _invalid(why: str) -> AwsError:
+    return AwsError("InvalidParameter", f"Invalid parameter: FilterPolicy: {why}")

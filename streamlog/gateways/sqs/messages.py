@@ -1,0 +1,240 @@
+"""A message of SQS or SNS, and the record that holds it.
+
+The body is the value, the message group the key, and each attribute a header of its name. All else is
+in headers that begin with "aws.", as no attribute may. Any record can be read as a message.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from decimal import Decimal
+from hashlib import md5, sha256
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from streamlog.client import ConsumerRecord
+from streamlog.gateways.sqs.errors import AwsError, invalid
+from streamlog.gateways.sqs.parameters import Parameters, parse_json, whole_number
+from streamlog.gateways.sqs.protocols import NOT_XML
+from streamlog.model.dead_letter import PREFIX, QUEUE_HEADER, origin_of
+
+ENCODING: Final = "streamlog.encoding"
+"""The attribute that says "base64" of a value that SQS could not carry as it is."""
+_SYSTEM: Final = "aws."
+_NAME: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+_RESERVED: Final = (_SYSTEM, "amazon.", PREFIX)
+_TYPE: Final = re.compile(r"(String|Number|Binary)(\.[ -~]{1,249})?")
+_NUMBER: Final = re.compile(
+    r"[+-]?([0-9]{1,200}(\.[0-9]{0,200})?|\.[0-9]{1,200})([eE][+-]?[0-9]{1,3})?"
+)
+NUMBER_DIGITS_MAX: Final = 38
+_NUMBER_RANGE: Final = Decimal("1e-128"), Decimal("1e126")
+_TOKEN: Final = re.compile("[!-~]{1,128}")
+
+
+class Attribute(NamedTuple):
+    """Of a message."""
+
+    type: str
+    value: bytes
+
+    @property
+    def is_binary(self) -> bool:
+        """Else the value is UTF-8."""
+        return self.type.startswith("Binary")
+
+    @property
+    def text(self) -> str:
+        """As requests and answers have it."""
+        return (b64encode(self.value) if self.is_binary else self.value).decode()
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """What is not known is empty."""
+
+    body: bytes
+    attributes: Mapping[str, Attribute] = field(default_factory=dict)
+    group: bytes = b""
+    system: Mapping[str, str] = field(default_factory=dict)
+    """MessageId, SentTimestamp, SenderId, MessageDeduplicationId and so on."""
+
+    @property
+    def size_bytes(self) -> int:
+        """As AWS counts it."""
+        attributes = self.attributes.items()
+        return len(self.body) + sum(len(n) + len(a.type) + len(a.value) for n, a in attributes)
+
+    def headers(self) -> list[tuple[str, bytes]]:
+        """Of its record."""
+        types = {name: each.type for name, each in self.attributes.items() if each.type != "String"}
+        system = {**self.system, "types": json.dumps(types) if types else ""}
+        return [
+            *((name, each.value) for name, each in self.attributes.items()),
+            *((_SYSTEM + name, text.encode()) for name, text in system.items() if text),
+        ]
+
+
+class Stored(NamedTuple):
+    """A message as its queue has it."""
+
+    message: Message
+    id: str
+    sent_ms: int
+    source: str
+    """The queue that gave it up, if it is a dead letter."""
+    earlier_receives: int
+
+
+def stored(record: ConsumerRecord, *, is_fifo: bool) -> Stored:
+    """Whoever wrote the record."""
+    headers = {name: value for name, value in record.headers if value is not None}
+    system = {
+        name.removeprefix(_SYSTEM): value.decode(errors="replace")
+        for name, value in headers.items()
+        if name.startswith(_SYSTEM)
+    }
+    types = parse_json(system.pop("types", "{}"))
+    attributes = {
+        name: _attribute(types.get(name) if isinstance(types, dict) else None, value)
+        for name, value in headers.items()
+        if value and _is_name(name)
+    }
+    source = headers.get(QUEUE_HEADER, b"").decode(errors="replace")
+    origin = origin_of(record.headers, source)
+    first = origin or record
+    mark = system.get("MessageDeduplicationId") or str(first.timestamp_ms)
+    id_ = system.get("MessageId") or derived_id(first.topic, first.partition, first.offset, mark)
+    sent_ms = whole_number(system.get("SentTimestamp"), 0, 1 << 47) or first.timestamp_ms
+    message = Message(record.value or b"", attributes, record.key or b"", system)
+    if origin is None:
+        return Stored(message, id_, sent_ms, "", 0)
+    return Stored(
+        message, id_, record.timestamp_ms if is_fifo else sent_ms, source, origin.attempts
+    )
+
+
+def derived_id(*parts: object) -> str:
+    """A UUID that is the same for the same parts."""
+    return str(UUID(bytes=sha256(repr(parts).encode()).digest()[:16], version=4))
+
+
+def sequence_number(offset: int) -> str:
+    """They rise as numbers and as texts."""
+    return str(10**19 + offset)
+
+
+def as_text(value: bytes) -> str | None:
+    """None unless it has only the characters that SQS allows."""
+    with suppress(UnicodeDecodeError):
+        return None if NOT_XML.search(text := value.decode()) else text
+    return None
+
+
+def _attribute(type_: object, value: bytes) -> Attribute:
+    found = Attribute(
+        type_ if isinstance(type_, str) and _TYPE.fullmatch(type_) else "String", value
+    )
+    return found if found.is_binary or as_text(value) else Attribute("Binary", value)
+
+
+def _is_name(name: str) -> bool:
+    return (
+        len(name) <= 256 and bool(_NAME.fullmatch(name)) and not name.lower().startswith(_RESERVED)
+    )
+
+
+def attributes_of(parameters: Parameters, most: int, bad_number: str) -> dict[str, Attribute]:
+    """Return the MessageAttributes of a request.
+
+    Raises AwsError. The two services name the error for a bad Number differently: it is `bad_number`.
+    """
+    given = parameters.structure_map("MessageAttributes")
+    if len(given) > most:
+        why = f"Number of message attributes [{len(given)}] exceeds the allowed maximum [{most}]."
+        raise AwsError("InvalidParameterValue", why)
+    return {name: _given_attribute(name, each, bad_number) for name, each in given.items()}
+
+
+def _given_attribute(name: str, given: Parameters, bad_number: str) -> Attribute:
+    if not _is_name(name):
+        why = (
+            "Attribute name can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.)"
+            " characters."
+            if re.search("[^A-Za-z0-9_.-]", name)
+            else "It may have 256 characters, periods only between words, and none of the prefixes"
+            f" {', '.join(_RESERVED)}"
+        )
+        why = f"The message attribute name '{name:.300}' is invalid. {why}"
+        raise AwsError("InvalidParameterValue", why)
+    if given.texts("StringListValues") or given.texts("BinaryListValues"):
+        why = f"The message attribute '{name}' has a list of values, which is not supported."
+        raise AwsError("UnsupportedOperation", why)
+    attribute = Attribute(given.text("DataType"), given.text("StringValue").encode())
+    if attribute.is_binary:
+        attribute = Attribute(attribute.type, b"")
+        with suppress(ValueError):
+            attribute = Attribute(
+                attribute.type, b64decode(given.text("BinaryValue"), validate=True)
+            )
+    if not _TYPE.fullmatch(attribute.type):
+        why = (
+            "has an invalid message attribute type, the set of supported type prefixes is Binary,"
+            " Number, and String"
+        )
+    elif not attribute.value:
+        why = f"must contain a non-empty value of type '{attribute.type}'"
+    elif not (attribute.is_binary or as_text(attribute.value)):
+        why = "has characters that XML does not allow"
+    elif attribute.type.startswith("Number") and not _is_number(attribute.text):
+        raise AwsError(
+            bad_number,
+            f"The message attribute '{name}' is no number: {attribute.text:.100}. A number is 0, or has"
+            f" up to {NUMBER_DIGITS_MAX} significant digits and a magnitude from 1e-128 to 1e126.",
+        )
+    else:
+        return attribute
+    raise AwsError("InvalidParameterValue", f"The message attribute '{name}' {why}.")
+
+
+def _is_number(text: str) -> bool:
+    if not _NUMBER.fullmatch(text):
+        return False
+    number, (least, most) = Decimal(text).copy_abs(), _NUMBER_RANGE
+    digits = "".join(map(str, number.as_tuple().digits)).strip("0")
+    return not number or (len(digits) <= NUMBER_DIGITS_MAX and least <= number <= most)
+
+
+def token_of(parameters: Parameters, name: str) -> str:
+    """A MessageGroupId or MessageDeduplicationId; empty if it is absent. Raises AwsError."""
+    if (token := parameters.text(name)) and not _TOKEN.fullmatch(token):
+        raise invalid(
+            name, token, "It may have 1 to 128 ASCII letters, digits and punctuation marks"
+        )
+    return token
+
+
+def md5_of(body: bytes) -> str:
+    """SDKs compare it with their own."""
+    return md5(body, usedforsecurity=False).hexdigest()
+
+
+def md5_of_attributes(attributes: Mapping[str, Attribute]) -> str | None:
+    """None without any."""
+
+    def sized(data: bytes) -> bytes:
+        return len(data).to_bytes(4) + data
+
+    parts = (
+        sized(name.encode())
+        + sized(each.type.encode())
+        + bytes([1 + each.is_binary])
+        + sized(each.value)
+        for name, each in sorted(attributes.items())
+    )
+    return md5_of(b"".join(parts)) if attributes else None

@@ -1,0 +1,247 @@
+"""SQS: tasks that move the messages of a dead-letter queue back, or to another queue.
+
+A task runs in the gateway that started it. It reports in a label of the source queue, so every gateway
+can list it, and looks there for a label that cancels it.
+
+A task moves the messages that the queue had when the task started, including those that are in flight:
+it waits until they are visible again or deleted. It leaves later messages alone, because a message that
+fails again would otherwise circle forever. Every call is made with the key that started the task.
+
+Invariant: a message is deleted only when its copy is stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+from itertools import groupby
+from typing import Any, Final
+
+from streamlog.client import ClientError
+from streamlog.gateways.sqs.call import Action, Call, raise_failure
+from streamlog.gateways.sqs.errors import AwsError, as_aws_error, invalid, no_queue
+from streamlog.gateways.sqs.messages import Message, derived_id
+from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.queues import source_names, waiting
+from streamlog.gateways.sqs.receiving import Received, receive
+from streamlog.gateways.sqs.resources import SQS, Resource, name_in_arn, now_ms
+
+KEPT: Final = 10
+PER_SECOND_MAX: Final = 500
+REPORT_S: Final = 2.0
+SILENCE_MS: Final = 60_000
+"""A task that has not reported for so long has lost its gateway."""
+WAIT_S: Final = 0.5
+"""The pause while all remaining messages are in flight or wait behind one that is."""
+DURATION_MS_MAX: Final = 36 * 3_600_000
+_TASK: Final = "task."
+_CANCEL: Final = "cancel."
+_MOVED: Final = "ApproximateNumberOfMessagesMoved"
+_TO_MOVE: Final = "ApproximateNumberOfMessagesToMove"
+_STOPPED: Final = "The gateway that ran the task has stopped; start another task."
+_SILENT: Final = (
+    "The gateway that ran the task has stopped, or the user who started it may no longer change the"
+    " queue. Start another task."
+)
+
+
+def _tasks(call: Call, source: Resource) -> dict[str, dict[str, Any]]:
+    """Return the tasks of a queue by id, newest first."""
+    reports = sorted(source.labels(_TASK).items(), reverse=True)
+    unsaved = call.moves.unsaved
+    tasks = {id_: json.loads(unsaved.get((source.name, id_), text)) for id_, text in reports}
+    for id_, task in tasks.items():
+        is_silent = now_ms() - task.pop("reported_ms") > SILENCE_MS
+        if task["Status"] != "RUNNING":
+            continue
+        if is_silent:
+            task.update(Status="FAILED", FailureReason=_SILENT)
+        elif id_ in source.labels(_CANCEL):
+            task["Status"] = "CANCELLING"
+        else:
+            task["TaskHandle"] = f"{source.name}:{id_}"
+    return tasks
+
+
+class _Move:
+    """One task."""
+
+    def __init__(
+        self, call: Call, source: Resource, origins: list[str], task: dict[str, Any], end: int
+    ) -> None:
+        self._store, self._source, self._origins, self._task = call.store, source, origins, task
+        self._moves, self._end_offset = call.moves, end
+        self.id = str(task["StartedTimestamp"])
+
+    async def report(self, **changes: str) -> None:
+        self._task.update(changes, reported_ms=now_ms())
+        await self._store.alter(self._source, {_TASK + self.id: json.dumps(self._task)})
+
+    async def run(self, share: ExitStack) -> None:
+        """Move the messages, give back the user's `share` of the running tasks, and report."""
+        end = {"Status": "FAILED", "FailureReason": _STOPPED}
+        try:
+            with share:
+                end = {"Status": await self._move_all()}
+        except (AwsError, ClientError) as error:
+            told = as_aws_error(error)
+            end["FailureReason"] = f"{told.code(SQS)}: {told.message:.300}"
+        finally:
+            try:
+                async with asyncio.timeout(5 * REPORT_S):
+                    await self.report(**end)
+            except (ClientError, TimeoutError):
+                self._moves.keep(self._source.name, self.id, json.dumps(self._task))
+
+    async def _move_all(self) -> str:
+        """Return the final status."""
+        task, reported_s = self._task, time.monotonic()
+        per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
+        was_idle = False
+        while now_ms() - task["StartedTimestamp"] < DURATION_MS_MAX:
+            began_s = time.monotonic()
+            if began_s - reported_s >= REPORT_S:
+                source, reported_s = await self._store.find(SQS, self._source.name), began_s
+                if source is None or self.id in source.labels(_CANCEL):
+                    return "CANCELLED"
+                self._source = source
+                await self.report()
+            found = await receive(self._store, self._source, per_second // 10 or 1, 0, SILENCE_MS)
+            if moved := await self._move_old(found):
+                was_idle = False
+                await asyncio.sleep(began_s + moved / per_second - time.monotonic())
+                continue
+            # Another receiver may take or return a message between two calls, so look twice.
+            is_idle = await self._is_idle(has_newer=bool(found))
+            if is_idle and was_idle:
+                return "COMPLETED"
+            was_idle = is_idle
+            await asyncio.sleep(0 if is_idle else WAIT_S)
+        why = "Messages were still in flight after 36 hours. Start another task."
+        raise AwsError("MessagesInFlight", why)
+
+    async def _is_idle(self, *, has_newer: bool) -> bool:
+        """Return whether no old message can be hidden, after a receive that brought none.
+
+        The queue delivers its oldest messages first, so those that wait behind a newer one are newer.
+        """
+        if (source := await self._store.find(SQS, self._source.name)) is None:
+            raise no_queue()
+        hidden = source.description.leased + source.description.delayed
+        return not hidden and (has_newer or not waiting(source))
+
+    async def _move_old(self, found: list[Received]) -> int:
+        """Move the messages from before the task's start, release all others, and count the former."""
+        old = [each for each in found if each[0].record.offset < self._end_offset]
+        left = [each for each, _ in found if each.record.offset >= self._end_offset]
+        try:
+            await self._move(old)
+        except (AwsError, ClientError):
+            left = [each for each, _ in found]
+            raise
+        finally:
+            await self._store.receipts.release(self._source.stored_name, [d.receipt for d in left])
+        return len(old)
+
+    async def _move(self, found: list[Received]) -> None:
+        for name, together in groupby(found, self._destination):
+            part = list(together)
+            if (queue := await self._store.find(SQS, name, cached=True)) is None:
+                error = "QueueDoesNotExist" if name else "CouldNotDetermineMessageSource"
+                raise AwsError(error, f"Message {part[0][1].id} has no queue to go to.")
+            copies = [(_copy(queue, each), None) for each in part]
+            # A FIFO message must not be stored if the one before it has failed.
+            for step in ([each] for each in copies) if queue.is_fifo else [copies]:
+                raise_failure(await self._store.writer.send(queue, step))
+            await self._store.receipts.ack(self._source.stored_name, [d.receipt for d, _ in part])
+            self._task[_MOVED] += len(part)
+
+    def _destination(self, received: Received) -> str:
+        """Whoever writes to the queue's topic could name any queue as the origin."""
+        origin = received[1].source.removeprefix(f"{SQS}.")
+        given = name_in_arn(SQS, self._task["DestinationArn"])
+        return given or (origin if origin in self._origins else "")
+
+
+def _copy(to: Resource, received: Received) -> Message:
+    """A new message. A FIFO queue must not take it for the original, but must know a second copy."""
+    (_, record, _, _), (message, id_, *_) = received
+    system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
+    if to.is_fifo:
+        system["MessageDeduplicationId"] = derived_id(id_, record.topic, record.offset)
+    return replace(message, system=system)
+
+
+async def _queue_of(call: Call, parameter: str) -> Resource:
+    if not (name := name_in_arn(SQS, arn := call.parameters.required(parameter))):
+        raise invalid(parameter, arn, f"It must look like {call.arn(SQS, 'NAME')}")
+    if (queue := await call.store.find(SQS, name)) is None:
+        why = f"The resource that you specified for the {parameter} parameter doesn't exist."
+        raise AwsError("ResourceNotFoundException", why)
+    return queue
+
+
+async def _start(call: Call) -> Result:
+    source, given = await _queue_of(call, "SourceArn"), call.parameters
+    if not (origins := await source_names(call, source)):
+        raise invalid("SourceArn", source.name, "It must be the dead-letter queue of a queue")
+    if destination := given.text("DestinationArn"):
+        to = await _queue_of(call, "DestinationArn")
+        if to.is_fifo != source.is_fifo or to.name == source.name:
+            raise invalid(
+                "DestinationArn", destination, "It must be another queue of the same type"
+            )
+    await call.store.check_read(source)
+    if destination:
+        await call.store.check_send([name_in_arn(SQS, destination)])
+    tasks = _tasks(call, source)
+    if any(each["Status"] in ("RUNNING", "CANCELLING") for each in tasks.values()):
+        raise invalid("SourceArn", source.name, "There is already a task running")
+    task = {
+        "Status": "RUNNING",
+        "SourceArn": given.text("SourceArn"),
+        "DestinationArn": destination or None,
+        "MaxNumberOfMessagesPerSecond": given.number(
+            "MaxNumberOfMessagesPerSecond", 1, PER_SECOND_MAX
+        ),
+        "StartedTimestamp": now_ms(),
+        _MOVED: 0,
+        _TO_MOVE: waiting(source) + source.description.leased + source.description.delayed,
+    }
+    if old := [prefix + id_ for id_ in [*tasks][KEPT - 1 :] for prefix in (_TASK, _CANCEL)]:
+        await call.store.alter(source, dict.fromkeys(old))
+    move = _Move(call, source, origins, task, await call.store.reader.offset(source))
+    running, user = call.moves.running, await call.store.identify()
+    if not running.fits(user):
+        why = f"The gateway runs {running.used} move tasks{running.explain(user)}. Wait for one to end."
+        raise AwsError("RequestThrottled", why)
+    with ExitStack() as share:
+        share.enter_context(running.holding(user))
+        await move.report()
+        call.tasks.start(move.run(share.pop_all()))
+    return {"TaskHandle": f"{source.name}:{move.id}"}
+
+
+async def _list(call: Call) -> Result:
+    tasks = _tasks(call, await _queue_of(call, "SourceArn"))
+    return {"Results": [*tasks.values()][: call.parameters.number("MaxResults", 1, KEPT) or 1]}
+
+
+async def _cancel(call: Call) -> Result:
+    name, _, id_ = call.parameters.required("TaskHandle").partition(":")
+    source = await call.store.find(SQS, name)
+    if source is None or "TaskHandle" not in (task := _tasks(call, source).get(id_, {})):
+        raise AwsError("ResourceNotFoundException", "No task with this handle is running.")
+    await call.store.alter(source, {_CANCEL + id_: ""})
+    return {_MOVED: task[_MOVED]}
+
+
+ACTIONS: Final[Mapping[str, Action]] = {
+    "CancelMessageMoveTask": _cancel,
+    "ListMessageMoveTasks": _list,
+    "StartMessageMoveTask": _start,
+}

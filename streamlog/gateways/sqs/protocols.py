@@ -1,0 +1,186 @@
+"""AWS's two protocols: JSON 1.0, and query, whose requests are forms and whose answers are XML.
+
+Actions see and return the shapes of the JSON protocol. In a form, SQS writes a list as `Name.1` under
+a singular name, SNS as `Names.member.1`; maps are lists of pairs.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+from urllib.parse import parse_qsl
+from xml.sax.saxutils import escape
+
+from streamlog.gateways.sqs.errors import AwsError
+from streamlog.gateways.sqs.parameters import parse_json
+
+Result = Mapping[str, Any]
+"""None stands for an absent member."""
+
+FIELDS_MAX: Final = 10_000
+DEPTH_MAX: Final = 10
+NOT_XML: Final = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+VERSIONS: Final = {"2012-11-05": "sqs", "2010-03-31": "sns", "2011-06-15": "sts"}
+_NAMESPACES: Final = {
+    "sqs": "http://queue.amazonaws.com/doc/2012-11-05/",
+    "sns": "http://sns.amazonaws.com/doc/2010-03-31/",
+    "sts": "https://sts.amazonaws.com/doc/2011-06-15/",
+}
+_SQS_MAPS: Final = {
+    "Attribute": "Name",
+    "MessageAttribute": "Name",
+    "MessageSystemAttribute": "Name",
+    "Tag": "Key",
+}
+"""With what their keys are called."""
+_SQS_LISTS: Final = (
+    "ActionName",
+    "AttributeName",
+    "AWSAccountId",
+    "MessageAttributeName",
+    "MessageSystemAttributeName",
+    "TagKey",
+)
+_SQS_ELEMENTS: Final = {
+    "queueUrls": "QueueUrl",
+    "Successful": "{}ResultEntry",
+    "Results": "{}ResultEntry",
+    "Failed": "BatchResultErrorEntry",
+}
+"""Of the lists whose elements are not called by the singular."""
+
+
+class Answer(NamedTuple):
+    """Of HTTP."""
+
+    body: bytes
+    status: int
+    headers: dict[str, str]
+
+
+def decode_json(body: bytes) -> dict[str, Any]:
+    """Raises AwsError."""
+    if not isinstance(values := parse_json(body or b"{}"), dict):
+        raise AwsError("SerializationException", "The body must be a JSON object.")
+    return values
+
+
+def decode_form(form: bytes) -> dict[str, Any]:
+    """Raises AwsError."""
+    tree: dict[str, Any] = {}
+    try:
+        fields = parse_qsl(form.decode(), True, errors="strict", max_num_fields=FIELDS_MAX)
+        for name, value in fields:
+            *path, last = name.split(".", DEPTH_MAX)
+            branch = tree
+            for part in path:
+                branch = branch.setdefault(part, {})
+            branch[last] = value
+        return _structure(tree)
+    except (ValueError, TypeError, LookupError, AttributeError):
+        why = f"Give up to {FIELDS_MAX} fields in UTF-8, with lists and maps numbered from 1."
+        raise AwsError("MalformedQueryString", why) from None
+
+
+def _structure(tree: dict[str, Any]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for name, branch in tree.items():
+        if name in _SQS_MAPS:
+            is_one = branch and not all(map(str.isdigit, branch))  # Its number may be left out.
+            found[f"{name}s"] = _pairs([branch] if is_one else _numbered(branch))
+        elif isinstance(branch, str):
+            found[name] = branch
+            if name in _SQS_LISTS:  # The number of a single element may be left out.
+                found.setdefault(_plural(name), [branch])
+        elif "entry" in branch:
+            found[name] = _pairs(_numbered(branch["entry"]))
+        elif "member" in branch:
+            found[name] = _numbered(branch["member"])
+        else:
+            found["Entries" if name.endswith("RequestEntry") else _plural(name)] = _numbered(branch)
+    return found
+
+
+def _plural(name: str) -> str:
+    return "Actions" if name == "ActionName" else f"{name}s"
+
+
+def _numbered(branch: Any) -> list[Any]:
+    elements = (branch[number] for number in sorted(branch, key=int))
+    return [
+        each if isinstance(each, str) or _is_pair(each) else _structure(each) for each in elements
+    ]
+
+
+def _is_pair(element: dict[str, Any]) -> bool:
+    return "Value" in element or "value" in element
+
+
+def _pairs(pairs: list[Any]) -> dict[str, Any]:
+    lowered = ({name.lower(): value for name, value in pair.items()} for pair in pairs)
+    return {pair["key" if "key" in pair else "name"]: pair.get("value", "") for pair in lowered}
+
+
+def json_answer(result: Result | AwsError, request_id: str) -> Answer:
+    """Of SQS."""
+    headers = {"content-type": "application/x-amz-json-1.0", "x-amzn-requestid": request_id}
+    status = 200
+    if isinstance(error := result, AwsError):
+        status, headers["x-amzn-query-error"] = error.status, f"{error.code('sqs')};{error.fault}"
+        result = {"__type": f"com.amazonaws.sqs#{error.name}", "message": error.message}
+    return Answer(json.dumps(_present(result)).encode(), status, headers)
+
+
+def _present(value: Any) -> Any:
+    if isinstance(value, Mapping):
+        return {name: _present(each) for name, each in value.items() if each is not None}
+    return list(map(_present, value)) if isinstance(value, list) else value
+
+
+def xml_answer(result: Result | AwsError, request_id: str, service: str, action: str) -> Answer:
+    """Of any service."""
+    content: Result
+    if isinstance(result, AwsError):
+        error = {"Type": result.fault, "Code": result.code(service), "Message": result.message}
+        root, status = "ErrorResponse", result.status
+        content = {"Error": error, "RequestId": request_id}
+    else:
+        root, status = f"{action}Response", 200
+        content = {f"{action}Result": result, "ResponseMetadata": {"RequestId": request_id}}
+    inner = _xml(_present(content), service, action)
+    body = f'<?xml version="1.0"?><{root} xmlns="{_NAMESPACES[service]}">{inner}</{root}>'
+    return Answer(
+        body.encode(), status, {"content-type": "text/xml", "x-amzn-requestid": request_id}
+    )
+
+
+def _xml(value: Any, service: str, action: str) -> str:
+    if isinstance(value, dict):
+        members = (
+            member
+            for name, each in value.items()
+            for member in (
+                _sqs_members(name, each, action) if service == "sqs" else _members(name, each)
+            )
+        )
+        return "".join(f"<{name}>{_xml(each, service, action)}</{name}>" for name, each in members)
+    text = str(value).lower() if isinstance(value, bool) else str(value)
+    return escape(NOT_XML.sub("\ufffd", text), {"\r": "&#xD;"})  # A parser would make it \n.
+
+
+def _sqs_members(name: str, value: Any, action: str) -> Iterator[tuple[str, Any]]:
+    singular = _SQS_ELEMENTS.get(name, name.removesuffix("s")).format(action)
+    if singular in _SQS_MAPS:
+        value = [{_SQS_MAPS[singular]: key, "Value": each} for key, each in value.items()]
+    yield from ((singular, each) for each in value) if isinstance(value, list) else [(name, value)]
+
+
+def _members(name: str, value: Any) -> Iterator[tuple[str, Any]]:
+    if name in ("member", "entry"):
+        yield from ((name, each) for each in value)
+    elif name == "Attributes":
+        yield name, {"entry": [{"key": key, "value": each} for key, each in value.items()]}
+    else:
+        yield name, {"member": value} if isinstance(value, list) else value

@@ -1,0 +1,211 @@
+"""SNS: Publish and its batch.
+
+Publish stores one record in the topic. That record names the subscriptions whose filters the message
+passes, and `fan_out` copies it to their queues from the log. Publish needs no permission on the queues.
+
+Only a subscription of an earlier release, which has no owner, still gets its copy from the publisher.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from hashlib import sha256
+from typing import Any, Final
+
+from streamlog.client import ClientError, DeliveryTimedOut, NotReady
+from streamlog.gateways.sqs import filter_policy
+from streamlog.gateways.sqs.call import Action, Call, Failure, check_batch_size, only
+from streamlog.gateways.sqs.errors import AwsError, invalid
+from streamlog.gateways.sqs.messages import Message, attributes_of, token_of
+from streamlog.gateways.sqs.notifications import (
+    RECIPIENTS,
+    TOPIC_ARN,
+    Notification,
+    deliver,
+    in_steps,
+)
+from streamlog.gateways.sqs.parameters import Parameters, parse_json
+from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.reader import CALLS_AT_ONCE
+from streamlog.gateways.sqs.resources import SNS, SQS, Resource, now_ms, topic_message_bytes
+from streamlog.gateways.sqs.store import Store
+from streamlog.gateways.sqs.subscription_labels import Subscription, subscriptions_of
+from streamlog.gateways.sqs.writer import Sent
+
+ATTRIBUTES_MAX: Final = 200
+"""A record has 255 headers."""
+THREAD_BYTES: Final = 16 << 10
+"""More is filtered off the event loop: each element of an array meets each condition."""
+_ID: Final = "MessageDeduplicationId"
+
+
+@dataclass
+class _Filtered:
+    """A message as filter policies see it. Each view is computed at most once."""
+
+    message: Message
+    store: Store
+
+    def passes(self, subscription: Subscription) -> bool:
+        """A policy that a native client has made invalid passes nothing."""
+        if not (text := subscription.fields.get("FilterPolicy")):
+            return True
+        try:
+            test = self.store.compiled_filter(text, on_body=subscription.filters_body)
+        except AwsError:
+            return False
+        return test(self._body if subscription.filters_body else self._attributes)
+
+    @cached_property
+    def _body(self) -> Any:
+        return parse_json(self.message.body)
+
+    @cached_property
+    def _attributes(self) -> Any:
+        return filter_policy.values_of(self.message.attributes)
+
+
+def _check_type(topic: Resource, given: Parameters) -> None:
+    """What depends on the type of the topic refuses a whole batch."""
+    if not topic.is_fifo and given.text(_ID):
+        why = f"The request includes {_ID} parameter that is not valid for this topic type"
+    elif topic.is_fifo and not given.text("MessageGroupId"):
+        why = "The MessageGroupId parameter is required for FIFO topics"
+    elif (
+        topic.is_fifo
+        and not given.text(_ID)
+        and topic.attribute("ContentBasedDeduplication") != "true"
+    ):
+        why = f"The topic should either have ContentBasedDeduplication enabled or {_ID} provided explicitly"
+    else:
+        return
+    raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
+
+
+def _message(call: Call, topic: Resource, given: Parameters) -> Message:
+    body, subject = given.required("Message").encode(), given.text("Subject")
+    if len(subject) >= 100:
+        raise AwsError("InvalidParameter", "Subject must be less than 100 characters")
+    if not subject.isprintable():
+        raise invalid("Subject", subject, "It must have no line breaks or control characters")
+    system = {"SenderId": call.key_id, "Subject": subject, TOPIC_ARN: call.arn(SNS, topic.name)}
+    if topic.is_fifo:
+        system[_ID] = token_of(given, _ID) or sha256(body).hexdigest()
+    group = token_of(given, "MessageGroupId").encode()
+    attributes = attributes_of(given, ATTRIBUTES_MAX, "ParameterValueInvalid")
+    message = Message(body, attributes, group, system)
+    if message.size_bytes > (most := topic_message_bytes(topic)):
+        why = f"Message too long: {message.size_bytes} bytes, allowed are {most}"
+        raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
+    if not (structure := given.text("MessageStructure")):
+        return message
+    if structure != "json":
+        raise invalid("MessageStructure", structure, "It must be json, or absent")
+    if not isinstance(texts := parse_json(body), dict) or not isinstance(texts.get("default"), str):
+        raise invalid("Message", body.decode(), 'It must be a JSON object with a string "default"')
+    chosen = SQS if isinstance(texts.get(SQS), str) else "default"
+    if len(json.loads(body, object_pairs_hook=list)) > len(texts):
+        raise invalid("Message", body.decode(), "It must not have a key twice")
+    return replace(message, body=Parameters(texts).text(chosen).encode())
+
+
+async def _publish_all(
+    call: Call, topic: Resource, messages: list[Message]
+) -> list[Result | Failure]:
+    confirmed = [each for each in subscriptions_of(topic).values() if not each.is_pending]
+    chosen = await _recipients(call.store, messages, confirmed)
+    direct = {
+        each.id: each
+        for each in confirmed
+        if await call.fan_out.relies_on_publishers(topic, each)
+        and await call.store.may_send(each.destinations)
+    }
+    from_log = [[each for each in recipients if each.id not in direct] for recipients in chosen]
+    addressed = [
+        replace(message, system={**message.system, RECIPIENTS: " ".join(s.tag for s in to)})
+        for message, to in zip(messages, from_log, strict=True)
+    ]
+    outcomes = await call.store.writer.send(topic, [(each, 0) for each in addressed])
+    if offsets := [each.offset for each in outcomes if isinstance(each, Sent)]:
+        every = {each.id: each for recipients in from_log for each in recipients}
+        await call.fan_out.published(topic, every.values(), max(offsets) + 1)
+    if direct:
+        to = [[each for each in recipients if each.id in direct] for recipients in chosen]
+        await _deliver_directly(call, topic, list(zip(messages, outcomes, to, strict=True)))
+    return [
+        {"MessageId": each.id, "SequenceNumber": each.sequence_number}
+        if isinstance(each, Sent)
+        else each
+        for each in outcomes
+    ]
+
+
+async def _recipients(
+    store: Store, messages: list[Message], subscriptions: list[Subscription]
+) -> list[list[Subscription]]:
+    """Return, for each message, the subscriptions whose filter policies it passes."""
+
+    def choose() -> list[list[Subscription]]:
+        return [list(filter(_Filtered(each, store).passes, subscriptions)) for each in messages]
+
+    is_large = sum(each.size_bytes for each in messages) > THREAD_BYTES
+    return await store.in_thread(choose) if is_large else choose()
+
+
+async def _deliver_directly(
+    call: Call,
+    topic: Resource,
+    published: list[tuple[Message, Sent | ClientError, list[Subscription]]],
+) -> None:
+    """Store copies with the publisher's permissions.
+
+    Nobody else would store them later, so a temporary failure is raised for the publisher to repeat.
+    """
+
+    async def deliver_all(subscription: Subscription) -> None:
+        wanted = [each for each, to in notifications if subscription in to]
+        try:
+            for step in in_steps(wanted):
+                await deliver(call.store, subscription, step)
+        except ClientError as error:
+            if (
+                error.retriable
+                or error.indefinite
+                or isinstance(error, DeliveryTimedOut | NotReady)
+            ):
+                raise
+
+    notifications = [
+        (Notification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)
+        for message, sent, to in published
+        if isinstance(sent, Sent)
+    ]
+    every = [*{each.id: each for _, to in notifications for each in to}.values()]
+    for first in range(0, len(every), CALLS_AT_ONCE):
+        await asyncio.gather(*map(deliver_all, every[first : first + CALLS_AT_ONCE]))
+
+
+async def _publish(call: Call) -> Result:
+    given = call.parameters
+    if number := given.text("PhoneNumber"):
+        raise invalid("PhoneNumber", number, "This gateway sends no SMS")
+    topic = await call.topic("TargetArn" if given.text("TargetArn") else "TopicArn")
+    _check_type(topic, given)
+    return only(await _publish_all(call, topic, [_message(call, topic, given)]))
+
+
+async def _publish_batch(call: Call) -> Result:
+    topic, entries = await call.topic(), call.entries("PublishBatchRequestEntries")
+    for each in entries.values():
+        _check_type(topic, each)
+    check_batch_size(entries, "Message", topic_message_bytes(topic))
+    return await call.batch(
+        entries, partial(_message, call, topic), partial(_publish_all, call, topic)
+    )
+
+
+ACTIONS: Final[Mapping[str, Action]] = {"Publish": _publish, "PublishBatch": _publish_batch}

@@ -1,0 +1,85 @@
+"""Reads the records and offsets of the gateway's topics, under one login. Methods raise ClientError."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Final
+
+from streamlog.client import Admin, Client, ClientError, ConsumerRecord
+from streamlog.gateways.sqs.errors import outcome_of
+from streamlog.gateways.sqs.resources import Resource
+
+CALLS_AT_ONCE: Final = 50
+READ_S: Final = 20
+READ_RECORDS: Final = 200
+READ_BYTES: Final = 1 << 20
+"""One read of a topic ends after READ_RECORDS records or about this many bytes."""
+LOOK_UP_S: Final = 5.0
+"""The time limit for the end offsets of all topics, beyond which each is asked for separately."""
+
+_Read = tuple[list[ConsumerRecord], int]
+
+
+class Reader:
+    """Every read is a new call, so the cluster checks the login's permissions each time."""
+
+    def __init__(self, client: Client, admin: Admin) -> None:
+        self._client, self._admin = client, admin
+        self._reads: dict[tuple[str, int, int], asyncio.Task[_Read | ClientError]] = {}
+
+    async def offset(self, resource: Resource, time_ms: int | None = None) -> int:
+        """Return the first offset of its topic that was stored at or after a time, or else the end."""
+        pair = resource.stored_name, 0
+        found = await self._admin.list_offsets([pair], "latest" if time_ms is None else time_ms)
+        return next(iter(found.values())).offset
+
+    async def end_offsets(self, service: str) -> dict[str, int]:
+        """Return the ends of the service's topics that the login may describe, by their stored names."""
+        prefix = f"{service}."
+        topics = {t.name for t in await self._admin.list_topics() if t.name.startswith(prefix)}
+        queues = await self._admin.list_queues(prefix) if topics else ()
+        names = [each.name for each in queues if each.name in topics]
+        if ends := await self._ends(names):
+            return ends
+        for first in range(0, len(names), CALLS_AT_ONCE):  # One topic must not hold up the others.
+            calls = (self._ends([name]) for name in names[first : first + CALLS_AT_ONCE])
+            ends.update(pair for each in await asyncio.gather(*calls) for pair in each.items())
+        return ends
+
+    async def _ends(self, topics: list[str]) -> dict[str, int]:
+        with suppress(ClientError, TimeoutError):
+            async with asyncio.timeout(LOOK_UP_S):
+                pairs = [(name, 0) for name in topics]
+                found = await self._admin.list_offsets(pairs, "latest") if pairs else {}
+                return {pair.topic: each.offset for pair, each in found.items()}
+        return {}
+
+    async def read(self, resource: Resource, start: int, end: int) -> _Read:
+        """Return the first records between two offsets, and the offset at which to continue.
+
+        Subscriptions that ask for the same offsets at the same time share one read.
+        """
+        if (key := (resource.stored_name, start, end)) not in self._reads:
+            self._reads[key] = asyncio.create_task(outcome_of(self._read(*key)))
+            self._reads[key].add_done_callback(partial(self._reads.pop, key))
+        if isinstance(outcome := await self._reads[key], ClientError):
+            raise outcome
+        return outcome
+
+    async def _read(self, topic: str, start: int, end: int) -> _Read:
+        records, room = list[ConsumerRecord](), READ_BYTES
+        reading = self._client.read(topic, partitions=[0], start=start, end=end)
+        with suppress(TimeoutError):  # A reading would wait forever for a partition that is down.
+            async with asyncio.timeout(READ_S), aclosing(reading.batches()) as batches:
+                async for batch in batches:
+                    for record in batch.records:
+                        records.append(record)
+                        room -= len(record.value or b"") + sum(
+                            len(v or b"") for _, v in record.headers
+                        )
+                        if room <= 0 or len(records) >= READ_RECORDS:
+                            return records, record.offset + 1
+            return records, end
+        raise ClientError(f"topic {topic} could not be read within {READ_S} s", retriable=True)

@@ -1,0 +1,262 @@
+"""SQS: ReceiveMessage, and what is done with its receipt handles.
+
+A handle is base64 of a CRC-32, the time of the receive in Unix milliseconds (8 bytes), and the queue's
+receipt. The checksum covers the queue's name too, so that a handle of another queue is refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+from zlib import crc32
+
+from streamlog.client.queues.receipts import Delivery
+from streamlog.gateways.sqs.attributes import VISIBILITY_S_MAX, WAIT_S_MAX
+from streamlog.gateways.sqs.call import BATCH_MAX, Action, Call, Failure, only
+from streamlog.gateways.sqs.errors import AwsError, invalid, missing
+from streamlog.gateways.sqs.messages import (
+    ENCODING,
+    Attribute,
+    Stored,
+    as_text,
+    md5_of,
+    md5_of_attributes,
+    sequence_number,
+    stored,
+    token_of,
+)
+from streamlog.gateways.sqs.parameters import Parameters
+from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.queues import config_of, number
+from streamlog.gateways.sqs.resources import ACCOUNT, SQS, Resource, now_ms, stored_name
+from streamlog.gateways.sqs.store import CACHE_S, Store
+
+EXPIRED_S: Final = 1.0
+"""So long beyond its wait a receive goes on while it finds only expired messages."""
+SWEEP_MESSAGES: Final = 500
+SWEEP_LEASE_MS: Final = 10_000
+"""Behind an expired message so many are looked at, and the others of them given back."""
+INSPECTION_LEASE_MS: Final = 10_000
+"""The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
+
+Received = tuple[Delivery, Stored]
+
+
+async def receive(
+    store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
+) -> list[Received]:
+    """Lease up to `count` messages that are due, and wait up to `wait_s` for the first one.
+
+    A FIFO queue stores its messages at once, and its delay is applied here. Order and deduplication
+    then hold when the delay changes, and the change applies to waiting messages, as it does at AWS.
+    """
+    end_s = time.monotonic() + wait_s
+    while queue.is_fifo and queue.delay_s:
+        left_s = max(0, end_s - time.monotonic())
+        found = await _unexpired(store, queue, count, left_s, INSPECTION_LEASE_MS)
+        # If the caller leaves now, the early messages must still go back without a counted delivery.
+        due = await asyncio.shield(_keep_due(store, queue, found, lease_ms))
+        if due or not found or (left_s := end_s - time.monotonic()) <= 0:
+            return due
+        await asyncio.sleep(min(left_s, CACHE_S, (_due_ms(queue, found[0][1]) - now_ms()) / 1_000))
+        queue = await store.find(SQS, queue.name, cached=True) or queue
+    return await _unexpired(store, queue, count, max(0, end_s - time.monotonic()), lease_ms)
+
+
+def _due_ms(queue: Resource, message: Stored) -> int:
+    """Return when a message of a FIFO queue may be received. A dead letter is not delayed."""
+    return 0 if message.source else message.sent_ms + queue.delay_s * 1_000
+
+
+async def _keep_due(
+    store: Store, queue: Resource, found: list[Received], lease_ms: int
+) -> list[Received]:
+    """Give the due messages their real lease, and release the others with the rest of their groups."""
+    due, early, waiting_groups = list[Received](), list[bytes](), set[bytes]()
+    for delivery, each in found:
+        if (due_ms := _due_ms(queue, each)) > now_ms() or each.message.group in waiting_groups:
+            waiting_groups.add(each.message.group)
+            early.append(delivery.receipt)
+        else:
+            first_ms = max(due_ms, delivery.first_delivered_at_ms)
+            due.append((delivery._replace(first_delivered_at_ms=first_ms), each))
+    await store.receipts.release(queue.stored_name, early)
+    await store.receipts.extend(queue.stored_name, [(each.receipt, lease_ms) for each, _ in due])
+    return due
+
+
+async def _unexpired(
+    store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
+) -> list[Received]:
+    """Messages older than the retention period are dropped: the topic may keep them a while longer."""
+
+    async def take(count: int, wait_ms: int, lease_ms: int) -> tuple[list[Received], bool]:
+        """And whether there were only others."""
+        deliveries = await store.receive(name, count, wait_ms, lease_ms)
+        oldest_ms = now_ms() - number(queue, "MessageRetentionPeriod") * 1_000
+        found = [(each, stored(each.record, is_fifo=queue.is_fifo)) for each in deliveries]
+        await store.receipts.ack(name, [d.receipt for d, each in found if each.sent_ms < oldest_ms])
+        found = [each for each in found if each[1].sent_ms >= oldest_ms]
+        return found, bool(deliveries) and not found
+
+    end_s, name = time.monotonic() + wait_s, queue.stored_name
+    while True:
+        wait_ms = max(0, round((end_s - time.monotonic()) * 1_000))
+        found, all_expired = await take(count, wait_ms, lease_ms)
+        if not all_expired or time.monotonic() > end_s + EXPIRED_S:
+            return found
+        found, _ = await take(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
+        await store.receipts.release(name, [each.receipt for each, _ in found])
+
+
+async def _receive_message(call: Call) -> Result:
+    queue, given = await call.queue(cached=True), call.parameters
+    count = given.number("MaxNumberOfMessages", 1, BATCH_MAX) or 1
+    if (wait_s := given.number("WaitTimeSeconds", 0, WAIT_S_MAX)) is None:
+        wait_s = number(queue, "ReceiveMessageWaitTimeSeconds")
+    if (lease_s := given.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
+        lease_s = config_of(queue).lease_ms // 1_000
+    token_of(given, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
+    system = {*given.texts("AttributeNames"), *given.texts("MessageSystemAttributeNames")}
+    wanted = {*given.texts("MessageAttributeNames")}
+    # A poll whose caller has left would take the next message, and hide it for nobody.
+    polling = asyncio.create_task(receive(call.store, queue, count, wait_s, lease_s * 1_000))
+    waits = [polling, *(asyncio.ensure_future(each()) for each in call.interruptions)]
+    try:
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        found = polling.result() if polling.done() else []
+    finally:
+        for wait in waits:
+            wait.cancel()
+    return {"Messages": [_told(call, queue, each, system, wanted) for each in found] or None}
+
+
+def _told(
+    call: Call, queue: Resource, received: Received, system: set[str], wanted: set[str]
+) -> Result:
+    delivery, (message, id_, sent_ms, source, earlier_receives) = received
+    prefixes = tuple(each[:-2] for each in wanted if each.endswith(".*"))
+    attributes = {
+        name: each
+        for name, each in message.attributes.items()
+        if {"All", "*", name} & wanted or name.startswith(prefixes)
+    }
+    if (body := as_text(message.body)) is None:
+        body, attributes[ENCODING] = (
+            b64encode(message.body).decode(),
+            Attribute("String", b"base64"),
+        )
+    known = {
+        "SenderId": message.system.get("SenderId", ACCOUNT),
+        "SentTimestamp": str(sent_ms),
+        "ApproximateReceiveCount": str(earlier_receives + delivery.deliveries),
+        "ApproximateFirstReceiveTimestamp": str(delivery.first_delivered_at_ms),
+        "MessageGroupId": message.group.decode(errors="replace"),
+        "MessageDeduplicationId": message.system.get("MessageDeduplicationId"),
+        "SequenceNumber": queue.is_fifo and sequence_number(delivery.record.offset),
+        "AWSTraceHeader": message.system.get("AWSTraceHeader"),
+        "DeadLetterQueueSourceArn": source and call.arn(SQS, source.removeprefix(f"{SQS}.")),
+    }
+    return {
+        "MessageId": id_,
+        "ReceiptHandle": _handle(queue.stored_name, now_ms().to_bytes(8) + delivery.receipt),
+        "Body": body,
+        "MD5OfBody": md5_of(body.encode()),
+        "Attributes": {k: v for k, v in known.items() if v and {"All", k} & system} or None,
+        "MD5OfMessageAttributes": md5_of_attributes(attributes),
+        "MessageAttributes": {name: _value(each) for name, each in attributes.items()} or None,
+    }
+
+
+def _value(attribute: Attribute) -> Result:
+    name = "BinaryValue" if attribute.is_binary else "StringValue"
+    return {name: attribute.text, "DataType": attribute.type}
+
+
+def _handle(queue: str, content: bytes) -> str:
+    checksum = crc32(queue.encode() + content)
+    return "A" + urlsafe_b64encode(checksum.to_bytes(4) + content).decode()  # Never a "-" first.
+
+
+def _receipt(queue: str, given: Parameters) -> tuple[bytes, int]:
+    """And when it was received."""
+    handle = given.required("ReceiptHandle")
+    with suppress(ValueError):
+        if _handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
+            return content[8:], int.from_bytes(content[:8])
+    why = f'The input receipt handle "{handle:.300}" is not a valid receipt handle.'
+    is_entry = given.text("Id")
+    raise AwsError(
+        "ReceiptHandleIsInvalid", why if is_entry else "The input receipt handle is invalid."
+    )
+
+
+async def _queue_of_handles(call: Call) -> str:
+    """Return the stored name of the request's queue.
+
+    A valid handle proves the name. The cluster is then not asked, because a quota could delay that.
+    """
+    queue = stored_name(SQS, call.queue_name())
+    for given in call.parameters.structures("Entries")[:BATCH_MAX] or [call.parameters]:
+        with suppress(AwsError):
+            _receipt(queue, given)
+            return queue
+    return (await call.queue(cached=True)).stored_name
+
+
+async def _delete(call: Call, queue: str, receipts: Sequence[tuple[bytes, int]]) -> list[Result]:
+    """As at AWS, a handle that is not the newest is taken, and deletes nothing."""
+    return [{} for _ in await call.store.receipts.ack(queue, [r for r, _ in receipts])]
+
+
+async def _delete_message(call: Call) -> Result:
+    queue = await _queue_of_handles(call)
+    return only(await _delete(call, queue, [_receipt(queue, call.parameters)]))
+
+
+async def _delete_message_batch(call: Call) -> Result:
+    queue = await _queue_of_handles(call)
+    return await call.batch(call.entries(), partial(_receipt, queue), partial(_delete, call, queue))
+
+
+def _lease(queue: str, given: Parameters) -> tuple[bytes, int]:
+    receipt, received_ms = _receipt(queue, given)
+    if (lease_s := given.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
+        raise missing("VisibilityTimeout")
+    if (now_ms() - received_ms) // 1_000 + lease_s > VISIBILITY_S_MAX:
+        why = f"Total VisibilityTimeout for the message is beyond the limit [{VISIBILITY_S_MAX} seconds]"
+        raise invalid("VisibilityTimeout", lease_s, why)
+    return receipt, lease_s * 1_000
+
+
+async def _extend(
+    call: Call, queue: str, leases: Sequence[tuple[bytes, int]]
+) -> list[Result | Failure]:
+    why = "Message does not exist or is not available for visibility timeout change."
+    names = {"lease_ended": "MessageNotInflight", "gone": "InvalidParameterValue"}
+    outcomes = await call.store.receipts.extend(queue, leases)
+    return [{} if each == "ok" else AwsError(names[each], why) for each in outcomes]
+
+
+async def _change_visibility(call: Call) -> Result:
+    queue = await _queue_of_handles(call)
+    return only(await _extend(call, queue, [_lease(queue, call.parameters)]))
+
+
+async def _change_visibility_batch(call: Call) -> Result:
+    queue = await _queue_of_handles(call)
+    return await call.batch(call.entries(), partial(_lease, queue), partial(_extend, call, queue))
+
+
+ACTIONS: Final[Mapping[str, Action]] = {
+    "ChangeMessageVisibility": _change_visibility,
+    "ChangeMessageVisibilityBatch": _change_visibility_batch,
+    "DeleteMessage": _delete_message,
+    "DeleteMessageBatch": _delete_message_batch,
+    "ReceiveMessage": _receive_message,
+}

@@ -1,0 +1,104 @@
+"""AWS Signature Version 4 in the header Authorization. Functions raise AwsError."""
+
+from __future__ import annotations
+
+import hmac
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from hashlib import sha256
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote_to_bytes
+
+from streamlog.gateways.sqs.errors import AwsError
+
+SKEW_S: Final = 15 * 60
+_ALGORITHM: Final = "AWS4-HMAC-SHA256"
+_AUTHORIZATION: Final = re.compile(
+    rf"{_ALGORITHM} Credential=(\S+)/([0-9]{{8}})/([a-z0-9-]{{1,64}})/([a-z]+)/aws4_request,"
+    r" ?SignedHeaders=([^\s,]+), ?Signature=([0-9a-f]{64})"
+)
+
+
+class Signature(NamedTuple):
+    """What a request says of itself."""
+
+    key_id: str
+    date: str
+    region: str
+    service: str
+    signed_headers: str
+    digest: str
+
+
+class Signed(NamedTuple):
+    """A request as it came; names of headers are in lower case."""
+
+    method: str
+    path: bytes
+    query: bytes
+    headers: Sequence[tuple[bytes, bytes]]
+    body: bytes
+
+
+def parse(authorization: str) -> Signature | None:
+    """None unless the header is one of this version."""
+    found = _AUTHORIZATION.fullmatch(authorization)
+    return Signature(*found.groups()) if found else None
+
+
+def verify(signature: Signature, request: Signed, secret: str, now_s: float) -> None:
+    """The signature covers all that says what is to be done, and is recent."""
+    values: dict[str, list[bytes]] = {}
+    for name, value in request.headers:
+        values.setdefault(name.decode("latin-1"), []).append(b" ".join(value.split()))
+    names = signature.signed_headers.split(";")
+    needed = {"host", "x-amz-date", *({"x-amz-target"} & values.keys())}
+    if not needed <= set(names) <= values.keys() or len(set(names)) < len(names):
+        why = (
+            f"SignedHeaders must name {', '.join(sorted(needed))}, and only headers that are sent."
+        )
+        raise AwsError("IncompleteSignature", why)
+    time = values["x-amz-date"][0].decode("latin-1")
+    _check_time(time, signature.date, now_s)
+    canonical = (
+        request.method.encode(),
+        quote(request.path, safe="/~").encode(),
+        _canonical_query(request.query).encode(),
+        b"".join(name.encode("latin-1") + b":" + b",".join(values[name]) + b"\n" for name in names),
+        signature.signed_headers.encode("latin-1"),
+        sha256(request.body).hexdigest().encode(),
+    )
+    scope = signature.date, signature.region, signature.service, "aws4_request"
+    text = "\n".join((_ALGORITHM, time, "/".join(scope), sha256(b"\n".join(canonical)).hexdigest()))
+    digest = f"AWS4{secret}".encode()
+    for part in (*scope, text):
+        digest = hmac.digest(digest, part.encode(), "sha256")
+    if not hmac.compare_digest(digest.hex(), signature.digest):
+        raise AwsError(
+            "SignatureDoesNotMatch",
+            "The signature is wrong. The secret access key is the whole API key, slk_ID_SECRET;"
+            " a proxy must pass the header Host on unchanged.",
+        )
+
+
+def _check_time(time: str, date: str, now_s: float) -> None:
+    try:
+        signed_s = datetime.strptime(time, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
+    except ValueError:
+        raise AwsError("IncompleteSignature", "X-Amz-Date must be YYYYMMDDTHHMMSSZ.") from None
+    if abs(now_s - signed_s) > SKEW_S or not time.startswith(date):
+        now = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
+        why = (
+            f"The request was signed at {time} for {date}, and it is {now}; 15 minutes are allowed."
+        )
+        raise AwsError("RequestExpired", why)
+
+
+def _canonical_query(query: bytes) -> str:
+    fields = (field.partition(b"=")[::2] for field in query.split(b"&") if field)
+    pairs = sorted(
+        [quote(unquote_to_bytes(part.replace(b"+", b" ")), safe="~") for part in field]
+        for field in fields
+    )
+    return "&".join(map("=".join, pairs))

@@ -1,0 +1,282 @@
+"""The cluster, as one key may use it: its queues, its permissions, its `writer` and its `reader`.
+
+Methods raise ClientError.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import time
+from base64 import urlsafe_b64encode
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from typing import Final, TypeVar
+from uuid import uuid4
+
+from streamlog.client import Binding, Client, ClientError, QueueExists, QueueUnknown
+from streamlog.client.errors import (
+    AuthenticationFailed,
+    PermissionDenied,
+    TopicExists,
+    TopicUnknown,
+)
+from streamlog.client.queues.receipts import Delivery, Receipts
+from streamlog.gateways.sqs import deduplication, filter_policy
+from streamlog.gateways.sqs.parameters import whole_number
+from streamlog.gateways.sqs.reader import CALLS_AT_ONCE, Reader
+from streamlog.gateways.sqs.resources import (
+    SQS,
+    STORED_NAME_MAX,
+    Labels,
+    Resource,
+    is_name,
+    now_ms,
+    stored_name,
+)
+from streamlog.gateways.sqs.subscription_labels import PROOF_CHARACTERS
+from streamlog.gateways.sqs.writer import Writer
+
+CACHE_S: Final = 1.0
+CACHED_MAX: Final = 4_096
+FILTERS_MAX: Final = 1_024
+POLLS_MAX: Final = 900
+"""Of one client. A connection carries 1,000 calls at a time, and further ones would wait."""
+REFUSED_KEY_S: Final = 60.0
+"""The gateway does not use a refused key on its own for this long."""
+_CHANGING: Final = "changing_ms"
+"""The label that tells all gateways not to cache a description, because it is about to change."""
+_CHANGING_MS: Final = 60_000
+_TOPIC: Final[Mapping[str, str | int]] = {
+    "max.batch.bytes": 2 << 20,
+    "message.timestamp.type": "append",  # Retention does not count from a producer's clock.
+    "deduplication.window.ms": deduplication.WINDOW_MS,
+}
+T = TypeVar("T")
+
+
+class Store:
+    """With clients of its own, which `connect` makes."""
+
+    def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
+        self._secret = secret
+        self.user: str | None = None
+        """The principal. It is empty without a login, and None while it is not known."""
+        self.refused_until_s = 0.0
+        self.deliveries = asyncio.Semaphore(CALLS_AT_ONCE)
+        """Bounds the subscriptions that are served at the same time, and so their memory."""
+        self.compiled_filter = lru_cache(FILTERS_MAX)(filter_policy.compiled)
+        """Each key has its own caches, so that no user can empty those of another."""
+        self._thread = asyncio.Lock()
+        self._may_send: dict[str, tuple[float, bool]] = {}
+        self._connect, self._client = connect, (client := connect())
+        self._admin, self.receipts = client.admin(), Receipts(client)
+        self._polls: dict[Client, int] = {}
+        """How many each has open."""
+        self.writer, self.reader = Writer(client), Reader(client, self._admin)
+        self._cached: dict[str, Resource] = {}
+
+    async def close(self) -> None:
+        """What is not stored by now has nobody who waits for it."""
+        for each in (self._client, *self._polls):
+            with suppress(ClientError):
+                await each.close(0)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run a long computation off the event loop. A key uses one of the shared threads at a time."""
+        async with self._thread:
+            return await asyncio.to_thread(work)
+
+    async def identify(self) -> str:
+        """Return the principal of this store's login, or an empty text if it has none."""
+        if self.user is None:
+            try:
+                principal = (await self._admin.who_am_i()).principal
+            except AuthenticationFailed:
+                self.forget_user()
+                raise
+            self.user = "" if principal == "Anonymous" else principal
+        return self.user
+
+    def forget_user(self) -> None:
+        """Note that the cluster has refused the login."""
+        self.user, self.refused_until_s = None, time.monotonic() + REFUSED_KEY_S
+
+    def sign(self, claim: str) -> str:
+        """Return a proof that only holders of the API key can make. It is empty without a key."""
+        if self._secret is None:
+            return ""
+        digest = hmac.digest(self._secret.encode(), claim.encode(), "sha256")
+        return urlsafe_b64encode(digest)[:PROOF_CHARACTERS].decode()
+
+    async def check_read(self, resource: Resource) -> None:
+        """Raise PermissionDenied unless the login may read the resource's topic."""
+        await self.delayed(resource)
+
+    async def check_send(self, queues: Iterable[str]) -> None:
+        """Raise PermissionDenied unless the login may send to these queues, which need not exist."""
+        for name in queues:
+            await self.find(SQS, name)
+            with suppress(TopicUnknown):  # This call needs WRITE, and changes nothing.
+                await self._client.cancel_scheduled(stored_name(SQS, name), str(uuid4()))
+
+    async def may_send(self, queues: Sequence[str]) -> bool:
+        """Return whether the login may send to those queues that exist. The answer is cached."""
+        until_s, is_allowed = self._may_send.get(key := " ".join(queues), (0.0, False))
+        if time.monotonic() >= until_s:
+            is_allowed = False
+            with suppress(PermissionDenied, AuthenticationFailed):
+                await self.check_send([each for each in queues if await self.find(SQS, each)])
+                is_allowed = True
+            if len(self._may_send) >= CACHED_MAX:
+                self._may_send.clear()
+            self._may_send[key] = time.monotonic() + CACHE_S, is_allowed
+        return is_allowed
+
+    async def find(self, service: str, name: str, *, cached: bool = False) -> Resource | None:
+        """If `cached`, it may be as it was CACHE_S ago, unless this store has changed it since."""
+        if not is_name(service, name):
+            return None
+        key = stored_name(service, name)
+        known = self._cached.get(key) if cached else None
+        if known and time.monotonic() < known.described_s + CACHE_S:
+            return known
+        return await self.describe(key)
+
+    async def describe(self, key: str) -> Resource | None:
+        """Return the resource with this name in the cluster, or None if there is none."""
+        cache, asked_s = self._cached, time.monotonic()
+        try:
+            resource = Resource(await self._admin.describe_queue(key), asked_s)
+        except QueueUnknown:
+            cache.pop(key, None)
+            return None
+        if len(cache) >= CACHED_MAX:
+            cache.clear()
+        changing_ms = whole_number(resource.description.labels.get(_CHANGING), 0, 1 << 47) or 0
+        if abs(now_ms() - changing_ms) > _CHANGING_MS:
+            cache[key] = resource
+        return resource
+
+    def _changed(self) -> None:
+        """Descriptions that are on their way go to the old dictionary."""
+        self._cached = {}
+
+    async def names(self, service: str, prefix: str = "") -> list[str]:
+        """Sorted."""
+        names = []
+        for each in await self._admin.list_queues(f"{service}."):
+            is_cut = len(each.name) == STORED_NAME_MAX
+            resource = await self.describe(each.name) if is_cut else Resource(each)
+            if resource and is_name(service, resource.name) and resource.name.startswith(prefix):
+                names.append(resource.name)
+        return sorted(names)
+
+    async def all(self, service: str) -> list[Resource]:
+        """Sorted by name."""
+        names, found = await self.names(service), list[Resource]()
+        for first in range(0, len(names), CALLS_AT_ONCE):
+            calls = (self.find(service, name) for name in names[first : first + CALLS_AT_ONCE])
+            found += filter(None, await asyncio.gather(*calls))
+        return found
+
+    async def create(
+        self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: Labels
+    ) -> bool:
+        """A topic and the queue on it; False when another call was faster."""
+        name, config = binding.topic, {**_TOPIC, **_retention(retention_s)}
+        try:
+            # One partition, within which ids are unique and offsets rise.
+            await self._admin.create_topic(name, partitions=1, config=config)
+            was_there = False
+        except TopicExists:
+            was_there = True
+        try:
+            created = await self._admin.create_queue(
+                name, bindings=[binding], settings=settings, labels=_kept(labels)
+            )
+        except QueueExists:
+            return False
+        if was_there:
+            await self._admin.alter_topic(name, config=config)
+        self._changed()
+        return created
+
+    async def alter(
+        self, resource: Resource, labels: Labels, settings: Mapping[str, str] | None = None
+    ) -> None:
+        """In one step, which leaves all other labels as they are."""
+        removed = [key for key, value in labels.items() if value is None]
+        try:
+            await self._admin.alter_queue(
+                resource.stored_name, settings=settings, labels=_kept(labels), remove_labels=removed
+            )
+        finally:
+            self._changed()
+
+    async def stop_caching(self, resource: Resource) -> Labels:
+        """Make the next change count at all gateways at once. Return labels to add to that change."""
+        await self.alter(resource, {_CHANGING: str(now_ms())})
+        await asyncio.sleep(CACHE_S)
+        return {_CHANGING: None}
+
+    async def scope_labels(self, resource: Resource, attributes: dict[str, str]) -> Labels:
+        """Return the labels that keep deduplication working when these attributes are set."""
+        if not deduplication.changes_scope(resource, attributes, now_ms()):
+            return {}
+        labels = await self.stop_caching(resource)
+        return {
+            **labels,
+            **deduplication.end_epoch(resource, await self.reader.offset(resource), now_ms()),
+        }
+
+    async def retain(self, resource: Resource, retention_s: int) -> None:
+        """Let its topic keep records for so long."""
+        await self._admin.alter_topic(resource.stored_name, config=_retention(retention_s))
+
+    async def delete(self, resource: Resource) -> None:
+        """The queue goes last, so that a call that failed halfway can be repeated."""
+        try:
+            with suppress(TopicUnknown):
+                await self._admin.delete_topic(resource.stored_name)
+            with suppress(QueueUnknown):
+                await self._admin.delete_queue(resource.stored_name)
+        finally:
+            self._changed()
+
+    async def purge(self, queue: Resource) -> None:
+        """Delayed messages, too: as many as there are now."""
+        name = queue.stored_name
+        delayed = await self.delayed(queue)
+        await self._admin.purge_queue(name)  # Who may not, cancels nothing either.
+        for _ in range(0, delayed, CALLS_AT_ONCE):
+            page = await self._client.list_scheduled(name, limit=CALLS_AT_ONCE)
+            await asyncio.gather(
+                *(self._client.cancel_scheduled(name, m.id) for m in page.messages)
+            )
+        if delayed:  # Some may have come due meanwhile.
+            await self._admin.purge_queue(name)
+
+    async def delayed(self, queue: Resource) -> int:
+        """How many messages are."""
+        return (await self._client.list_scheduled(queue.stored_name, limit=0)).total
+
+    async def receive(self, queue: str, count: int, wait_ms: int, lease_ms: int) -> list[Delivery]:
+        """Polls have connections of their own, so they never hold up the send that they wait for."""
+        polls = self._polls
+        client = next((each for each in polls if polls[each] < POLLS_MAX), None) or self._connect()
+        polls[client] = polls.get(client, 0) + 1
+        try:
+            return await Receipts(client).receive(queue, count, wait_ms, lease_ms)
+        finally:
+            polls[client] -= 1
+
+
+def _retention(retention_s: int) -> dict[str, int]:
+    """Space comes back a segment at a time."""
+    return {"retention.ms": retention_s * 1_000, "segment.ms": retention_s * 250}
+
+
+def _kept(labels: Labels) -> dict[str, str]:
+    return {key: value for key, value in labels.items() if value is not None}

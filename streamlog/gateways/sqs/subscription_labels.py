@@ -1,0 +1,151 @@
+"""How the labels of an SNS topic store its subscriptions.
+
+| label | value |
+|---|---|
+| `subscription.ID.FIELD` | the protocol, the endpoint or one attribute |
+| `owner.TAG` | the topic's end offset at Subscribe, a proof, and the owner's principal |
+| `delivered.TAG` | the offset below which everything is delivered, the topic's stamp, and further proofs |
+
+Each field has its own label, so concurrent changes do not undo each other. TAG is the start of ID.
+Subscriptions of earlier releases have only their fields, and so have no owner.
+
+Anyone who may change the topic can write these labels with a native client. A *proof* shows that the
+owner really asked for the deliveries: it is an HMAC of `Subscription.claim` under one of its API keys.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.gateways.sqs.parameters import parse_json, whole_number
+from streamlog.gateways.sqs.resources import SQS, Labels, Resource, name_in_arn, prefixed
+from streamlog.model.redaction import REDACTED, redact_urls
+
+PROOF_CHARACTERS: Final = 11
+PROOFS_MAX: Final = 4
+"""The number of further proofs, which keep a subscription working when its owner's keys change."""
+_FIELD: Final = "subscription."
+_OWNER: Final = "owner."
+_DELIVERED: Final = "delivered."
+_MASK: Final = "****"
+_USER_WITH_PASSWORD: Final = re.compile(r"(?i)https?://[^\s:/?#@]*:")
+_OFFSET_MAX: Final = 10**18 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class Subscription:
+    """One subscription of a topic."""
+
+    id: str
+    fields: Mapping[str, str]
+    """Protocol, Endpoint, and the attributes that are set."""
+    owner: str = ""
+    """A principal such as "User:ada". It is empty if nobody was logged in."""
+    proof: str = ""
+    further_proofs: tuple[str, ...] = ()
+    position: int = 0
+    """No message below this offset of the topic needs to be delivered."""
+
+    @property
+    def tag(self) -> str:
+        """A short form of the id, by which a published message names its subscriptions."""
+        return self.id[:13]
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether it waits for a confirmation, and so gets no messages."""
+        return self.fields["Protocol"] != SQS
+
+    @property
+    def filters_body(self) -> bool:
+        """Whether its filter policy looks at the body instead of the attributes."""
+        return self.fields.get("FilterPolicyScope") == "MessageBody"
+
+    @property
+    def destinations(self) -> list[str]:
+        """The names of its queue and of its dead-letter queue, if it has them."""
+        policy = parse_json(self.fields.get("RedrivePolicy", ""))
+        fallback = policy.get("deadLetterTargetArn") if isinstance(policy, dict) else None
+        names = (name_in_arn(SQS, arn) for arn in (self.fields["Endpoint"], fallback))
+        return [] if self.is_pending else list(filter(None, names))
+
+    def claim(self, topic: Resource) -> str:
+        """Return the text that a proof signs. It says who has which topic delivered to where."""
+        parts = topic.stored_name, str(topic.description.created_at_ms), self.id, *self.destinations
+        return " ".join(("streamlog-sns-subscription", *parts, "for", self.owner))
+
+    def field_labels(self, names: Iterable[str]) -> Labels:
+        """Return the labels that store these fields, or remove those that are not set."""
+        return prefixed(f"{_FIELD}{self.id}.", {key: self.fields.get(key) or None for key in names})
+
+    def owner_label(self) -> Labels:
+        """Return the label that stores the owner."""
+        return {_OWNER + self.tag: f"{self.position} {self.proof} {self.owner}"}
+
+    def progress_label(self, topic: Resource) -> Labels:
+        """Return the label that stores the position. Its length is fixed, so that it always fits."""
+        width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
+        proofs = "".join(f" {each}" for each in self.further_proofs).ljust(width)
+        return {_DELIVERED + self.tag: f"{self.position:012d}{_stamp(topic)}{proofs}"}
+
+    def labels(self, topic: Resource) -> Labels:
+        """Return all labels that store it."""
+        return {
+            **self.field_labels(self.fields),
+            **self.owner_label(),
+            **self.progress_label(topic),
+        }
+
+
+def subscriptions_of(topic: Resource) -> dict[str, Subscription]:
+    """Return the topic's subscriptions by id. Labels that make no sense are ignored."""
+    fields: dict[str, dict[str, str]] = {}
+    for key, value in topic.labels(_FIELD).items():
+        id_, _, field = key.partition(".")
+        fields.setdefault(id_, {})[field] = masked(value) if field == "Endpoint" else value
+    whole = (pair for pair in fields.items() if {"Protocol", "Endpoint"} <= pair[1].keys())
+    return {id_: _with_owner(topic, Subscription(id_, each)) for id_, each in whole}
+
+
+def _with_owner(topic: Resource, bare: Subscription) -> Subscription:
+    labels = topic.description.labels
+    since, _, rest = labels.get(_OWNER + bare.tag, "").partition(" ")
+    proof, _, owner = rest.partition(" ")
+    delivered, _, proofs = labels.get(_DELIVERED + bare.tag, "").partition(" ")
+    offsets = since, delivered.removesuffix(_stamp(topic))
+    position = max(whole_number(each, 0, _OFFSET_MAX) or 0 for each in offsets)
+    further = tuple(proofs.split()[:PROOFS_MAX])
+    return Subscription(bare.id, bare.fields, owner, proof, further, position)
+
+
+def masked(endpoint: str) -> str:
+    """Replace the secrets in a URL by asterisks. As at AWS, a user name before a password stays."""
+    text, user = redact_urls(endpoint), _USER_WITH_PASSWORD.match(endpoint)
+    if user and (login := f"://{REDACTED}@") in text:
+        text = f"{user[0]}{_MASK}@{text.partition(login)[2]}"
+    return text.replace(REDACTED, _MASK)
+
+
+def masked_endpoints(topic: Resource) -> Labels:
+    """Return the change that removes the passwords which earlier releases stored in endpoints."""
+    stored = (pair for pair in topic.labels(_FIELD).items() if pair[0].endswith(".Endpoint"))
+    return {_FIELD + key: text for key, url in stored if (text := masked(url)) != url}
+
+
+def _stamp(topic: Resource) -> str:
+    """Keep a position that is stored late from counting in a new topic of the same name."""
+    return f"@{topic.description.created_at_ms % (1 << 24):06x}"
+
+
+def leftovers(topic: Resource) -> Labels:
+    """Return the change that removes positions which were stored after their subscriptions ended."""
+    in_use = {each.tag for each in subscriptions_of(topic).values()}
+    return {_DELIVERED + tag: None for tag in topic.labels(_DELIVERED).keys() - in_use}
+
+
+def size_bytes(labels: Labels) -> int:
+    """Return about how much of a queue's definition these labels take."""
+    return sum(len((key + value).encode()) + 8 for key, value in labels.items() if value)

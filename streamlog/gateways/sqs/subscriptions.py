@@ -1,0 +1,233 @@
+"""SNS: subscriptions.
+
+The id is derived from the protocol and the endpoint, so subscribing twice makes one subscription.
+The user who last called Subscribe or set the RedrivePolicy owns it, and must be allowed to read the
+topic and to send to its queues. `subscription_labels` says how it is stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+
+from streamlog.gateways.sqs import attributes, filter_policy
+from streamlog.gateways.sqs.call import Action, Call
+from streamlog.gateways.sqs.errors import AwsError, invalid
+from streamlog.gateways.sqs.messages import derived_id
+from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.resources import (
+    ACCOUNT,
+    SNS,
+    SQS,
+    TOPIC_MESSAGE_BYTES,
+    Labels,
+    Resource,
+    name_in_arn,
+    topic_message_bytes,
+)
+from streamlog.gateways.sqs.subscription_labels import (
+    Subscription,
+    leftovers,
+    masked,
+    size_bytes,
+    subscriptions_of,
+)
+from streamlog.model import shares
+
+PAGE: Final = 100
+PENDING: Final = ("http", "https", "email", "email-json")
+"""Protocols whose subscriptions wait for a confirmation, for which the gateway never asks."""
+LARGE_TOPIC_SUBSCRIPTIONS_MAX: Final = 100
+LABEL_BYTES: Final = 48 << 10
+"""The room for a topic's labels that one user may fill. With its reserve, it fits a definition."""
+_FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION)
+
+
+def _summary(call: Call, topic: Resource, subscription: Subscription) -> dict[str, str]:
+    arn = call.arn(SNS, topic.name)
+    told = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
+    return {
+        "SubscriptionArn": f"{arn}:{subscription.id}",
+        "TopicArn": arn,
+        "Owner": ACCOUNT,
+        **told,
+    }
+
+
+def _attributes(subscription: Subscription) -> dict[str, str]:
+    defaults = {"RawMessageDelivery": "false", "FilterPolicyScope": "MessageAttributes"}
+    return {**defaults, **subscription.fields}
+
+
+def _check_endpoint(topic: Resource, protocol: str, endpoint: str) -> None:
+    if protocol in PENDING:
+        return
+    if protocol != SQS:
+        raise invalid("Protocol", protocol, "This gateway delivers by the protocol sqs only")
+    if not (name := name_in_arn(SQS, endpoint)):
+        raise AwsError("InvalidParameter", "Invalid parameter: SQS endpoint ARN")
+    if name.endswith(".fifo") and not topic.is_fifo:
+        # The prefix is doubled on purpose. Other implementations of SNS return the same text.
+        raise AwsError(
+            "InvalidParameter",
+            "Invalid parameter: Invalid parameter: Endpoint Reason: FIFO SQS Queues can not be"
+            " subscribed to standard SNS topics",
+        )
+
+
+def check_large_messages(message_bytes: int, subscriptions: Collection[Subscription]) -> None:
+    """Raise AwsError unless a topic with these subscriptions may have this MaximumMessageSize."""
+    is_unfit = any(each.is_pending for each in subscriptions)
+    if message_bytes > TOPIC_MESSAGE_BYTES and (
+        is_unfit or len(subscriptions) > LARGE_TOPIC_SUBSCRIPTIONS_MAX
+    ):
+        raise AwsError(
+            "InvalidParameter",
+            f"Invalid parameter: A topic with a MaximumMessageSize above {TOPIC_MESSAGE_BYTES} may have"
+            f" up to {LARGE_TOPIC_SUBSCRIPTIONS_MAX} subscriptions, all with the protocol sqs",
+        )
+
+
+def _check_filter(subscription: Subscription) -> None:
+    if text := subscription.fields.get("FilterPolicy"):
+        filter_policy.compiled(text, on_body=subscription.filters_body)
+
+
+def _check_room(topic: Resource, changed: Subscription, error: str) -> None:
+    """Raise the error unless the subscription fits its owner's share of the topic's labels."""
+    present = subscriptions_of(topic)
+    before = size_bytes(present[changed.id].labels(topic)) if changed.id in present else 0
+    used = size_bytes(topic.description.labels)
+    held = sum(
+        size_bytes(each.labels(topic)) for each in present.values() if each.owner == changed.owner
+    )
+    room = shares.room(LABEL_BYTES, used, held)
+    if not changed.proof:  # Without keys, all callers are one user and need no reserve.
+        room = max(0, shares.ceiling(LABEL_BYTES) - used)
+    if (needed := size_bytes(changed.labels(topic)) - before) > room:
+        raise AwsError(
+            error,
+            f"The subscription needs {needed:,} more bytes of the topic's labels, and {room:,} are"
+            f" free{shares.explain(changed.owner, held)}. Remove subscriptions or shorten policies.",
+        )
+
+
+async def _owned_by_caller(call: Call, topic: Resource, subscription: Subscription) -> Subscription:
+    """Check the caller's permissions for the deliveries, and return the subscription as the caller's."""
+    await call.store.check_read(topic)
+    await call.store.check_send(subscription.destinations)
+    owned = replace(subscription, owner=await call.store.identify())
+    return replace(owned, proof=call.store.sign(owned.claim(topic)))
+
+
+def _ownership_labels(topic: Resource, subscription: Subscription) -> Labels:
+    """The proof covers the RedrivePolicy, so the two are always written together."""
+    redrive = subscription.field_labels(["RedrivePolicy"])
+    return {**redrive, **subscription.owner_label(), **subscription.progress_label(topic)}
+
+
+async def _subscribe(call: Call) -> Result:
+    topic, parameters = await call.topic(), call.parameters
+    protocol, endpoint = parameters.required("Protocol"), parameters.required("Endpoint")
+    endpoint = masked(endpoint)  # The gateway never calls a URL, so it has no use for a password.
+    _check_endpoint(topic, protocol, endpoint)
+    given = attributes.checked(attributes.SUBSCRIPTION, parameters.text_map("Attributes"), SNS)
+    id_ = derived_id(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
+    address = {"Protocol": protocol, "Endpoint": endpoint}
+    new = Subscription(id_, {**address, **given})
+    _check_filter(new)
+    every = subscriptions_of(topic)
+    # Earlier releases derived the id from the password too.
+    same = (each for each in every.values() if {*each.fields.items()} >= {*address.items()})
+    present = every.get(id_) or next(same, None)
+    if present and any(_attributes(present).get(key, "") != value for key, value in given.items()):
+        raise invalid("Attributes", given, "Subscription already exists with different attributes")
+    owned = await _owned_by_caller(call, topic, present or new)
+    if owned != present:
+        _check_room(topic, owned, "SubscriptionLimitExceeded")
+        if present is None:
+            check_large_messages(topic_message_bytes(topic), [*every.values(), owned])
+            owned = replace(owned, position=await call.store.reader.offset(topic))
+        fields = {} if present else owned.field_labels(_FIELDS)
+        await call.store.alter(
+            topic, {**leftovers(topic), **fields, **_ownership_labels(topic, owned)}
+        )
+        call.fan_out.changed(topic)
+    return {"SubscriptionArn": _summary(call, topic, owned)["SubscriptionArn"]}
+
+
+async def _find(call: Call) -> tuple[Resource, Subscription] | None:
+    topic_arn, _, id_ = (arn := call.parameters.required("SubscriptionArn")).rpartition(":")
+    if topic_arn.count(":") != 5:
+        raise invalid("SubscriptionArn", arn, f"It must look like {call.arn(SNS, 'NAME')}:ID")
+    topic = await call.store.find(SNS, name_in_arn(SNS, topic_arn))
+    subscription = subscriptions_of(topic).get(id_) if topic else None
+    return (topic, subscription) if topic and subscription else None
+
+
+async def _named(call: Call) -> tuple[Resource, Subscription]:
+    if (found := await _find(call)) is None:
+        raise AwsError("NotFound", "Subscription does not exist")
+    return found
+
+
+async def _unsubscribe(call: Call) -> Result:
+    if found := await _find(call):
+        await call.store.alter(found[0], dict.fromkeys(found[1].labels(found[0])))
+    return {}
+
+
+async def _get_attributes(call: Call) -> Result:
+    topic, subscription = await _named(call)
+    told = {**_summary(call, topic, subscription), **_attributes(subscription)}
+    told["PendingConfirmation"] = str(subscription.is_pending).lower()
+    told["ConfirmationWasAuthenticated"] = str(not subscription.is_pending).lower()
+    if "FilterPolicy" not in told:
+        del told["FilterPolicyScope"]
+    if subscription.owner:
+        told["SubscriptionPrincipal"] = subscription.owner
+    if problem := await call.fan_out.problem_of(topic, subscription):
+        told["DeliveryProblem"] = problem
+    return {"Attributes": told}
+
+
+async def _set_attributes(call: Call) -> Result:
+    topic, present = await _named(call)
+    given = {call.parameters.required("AttributeName"): call.parameters.text("AttributeValue")}
+    fields = {**present.fields, **attributes.checked(attributes.SUBSCRIPTION, given, SNS)}
+    _check_filter(changed := replace(present, fields=fields))
+    owned = await _owned_by_caller(call, topic, changed)  # Any change needs all the permissions.
+    if "RedrivePolicy" in given:
+        changed, labels = owned, _ownership_labels(topic, owned)
+    else:
+        both = {"FilterPolicy", "FilterPolicyScope"}  # They are written as they were checked.
+        labels = changed.field_labels(both if both & given.keys() else given)
+    _check_room(topic, changed, "FilterPolicyLimitExceeded")
+    await call.store.alter(topic, labels)
+    call.fan_out.changed(topic)
+    return {}
+
+
+def _page(call: Call, topics: Iterable[Resource]) -> Result:
+    every = (_summary(call, t, each) for t in topics for each in subscriptions_of(t).values())
+    page, token = call.page({each["SubscriptionArn"]: each for each in every}, PAGE)
+    return {"Subscriptions": page, "NextToken": token}
+
+
+async def _list(call: Call) -> Result:
+    return _page(call, await call.store.all(SNS))
+
+
+async def _list_by_topic(call: Call) -> Result:
+    return _page(call, [await call.topic()])
+
+
+ACTIONS: Final[Mapping[str, Action]] = {
+    "GetSubscriptionAttributes": _get_attributes,
+    "ListSubscriptions": _list,
+    "ListSubscriptionsByTopic": _list_by_topic,
+    "SetSubscriptionAttributes": _set_attributes,
+    "Subscribe": _subscribe,
+    "Unsubscribe": _unsubscribe,
+}

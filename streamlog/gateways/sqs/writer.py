@@ -1,0 +1,124 @@
+"""Stores messages in the topics of SQS queues and SNS topics, under one login."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+from uuid import uuid4
+
+from streamlog.client import Client, ClientError
+from streamlog.gateways.sqs import deduplication
+from streamlog.gateways.sqs.errors import outcome_of
+from streamlog.gateways.sqs.messages import Message, derived_id, sequence_number
+from streamlog.gateways.sqs.resources import Resource, now_ms
+from streamlog.model.errors import Reason
+
+SEND_MS: Final = 20_000
+_DAY_MS: Final = 86_400_000
+
+
+class Sent(NamedTuple):
+    """Where a message is stored."""
+
+    id: str
+    sequence_number: str | None
+    offset: int = 0
+
+
+class Writer:
+    """Returns errors instead of raising them, because each message of a batch has its own outcome."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._producer = client.producer(linger_ms=0, delivery_timeout_ms=SEND_MS, max_block_ms=0)
+
+    async def send(
+        self, to: Resource, messages: Sequence[tuple[Message, int | None]]
+    ) -> list[Sent | ClientError]:
+        """Store messages with their delays in seconds, where None means the queue's delay.
+
+        A FIFO queue stores them at once and in this order. Its delay applies when they are received.
+        """
+        if to.is_fifo:
+            return await self._send_fifo(to, [message for message, _ in messages])
+        usual_s = to.delay_s
+        sends = (self._send(to, each, usual_s if s is None else s) for each, s in messages)
+        return await asyncio.gather(*map(outcome_of, sends))
+
+    async def send_copy(self, to: Resource, message: Message, copy_id: str) -> ClientError | None:
+        """Store a message unless the queue has got one with this id lately. Return the error, if any."""
+        message = _with(message, MessageId=copy_id)
+        try:
+            if to.delay_s and not to.is_fifo:
+                await self._schedule(to, message, to.delay_s, copy_id)
+            else:
+                await self._produce(to, message, copy_id)
+        except ClientError as error:
+            return error
+        return None
+
+    async def _send(self, to: Resource, message: Message, delay_s: int) -> Sent:
+        message = _with(message, MessageId=(id_ := str(uuid4())))
+        if delay_s:
+            await self._schedule(to, message, delay_s, id_)
+            return Sent(id_, None)
+        return Sent(id_, None, await self._produce(to, message, None))
+
+    async def _send_fifo(self, to: Resource, messages: list[Message]) -> list[Sent | ClientError]:
+        """A repeated message gets the MessageId of the first one, so that id is derived."""
+
+        async def send(message: Message, earlier: int | ClientError | None) -> Sent:
+            if isinstance(earlier, ClientError):
+                raise earlier
+            record_id = deduplication.current_epoch(to).record_id(message)
+            offset = await self._produce(to, message, record_id) if earlier is None else earlier
+            id_ = derived_id(to.stored_name, 0, offset, message.system["MessageDeduplicationId"])
+            return Sent(id_, sequence_number(offset), offset)
+
+        # All look-ups end before the first message is stored, so that the messages keep their order.
+        found = await asyncio.gather(*(outcome_of(self._earlier(to, each)) for each in messages))
+        return await asyncio.gather(*map(outcome_of, map(send, messages, found)))
+
+    async def _earlier(self, to: Resource, message: Message) -> int | None:
+        """Return the offset of the same message if it was stored under another deduplication scope."""
+        for epoch in deduplication.earlier_epochs(to, now_ms()):
+            probe = await self._producer.send(
+                to.stored_name,
+                None,
+                record_id=epoch.record_id(message),
+                expires_at_ms=now_ms() - _DAY_MS,
+            )
+            if probe.offset < epoch.end_offset:
+                return probe.offset
+        return None
+
+    async def _produce(self, to: Resource, message: Message, record_id: str | None) -> int:
+        place = await self._producer.send(
+            to.stored_name,
+            message.body,
+            key=message.group or None,
+            headers=message.headers(),
+            record_id=record_id,
+        )
+        return place.offset
+
+    async def _schedule(self, to: Resource, message: Message, delay_s: int, id_: str) -> None:
+        message = _with(message, SentTimestamp=str(now_ms()))
+        try:
+            await self._client.schedule(
+                to.stored_name,
+                message.body,
+                key=message.group or None,
+                headers=message.headers(),
+                delay=delay_s,
+                message_id=id_,
+            )
+        except ClientError as error:
+            if error.reason != Reason.SCHEDULE_ID_IN_USE.name:
+                raise
+
+
+def _with(message: Message, **system: str) -> Message:
+    return replace(message, system={**message.system, **system})

@@ -131,7 +131,7 @@ async def serving_console(
 ) -> AsyncIterator[str]:
     """Until the block is left; gives its URL. `options` as of `Console`. Raises CommandFailed."""
     from streamlog.cli.web.server import serving
-    from streamlog.console.application import Console
+    from streamlog.tools.console.application import Console
 
     with endpoint.listen() as listener:
         try:

@@ -19,7 +19,7 @@ PURE_PACKAGES = (
     "streamlog/model",
     "streamlog/cluster/metadata",
     "streamlog/queues/core",
-    "streamlog/doctor/checks",
+    "streamlog/tools/doctor/checks",
 )
 """No I/O, time, randomness, asyncio or logging: values in, values out."""
 

@@ -8,8 +8,8 @@ import threading
 import pytest
 from playwright.sync_api import expect
 
-from streamlog.console.application import PAGES
-from streamlog.console.rendering import url
+from streamlog.tools.console.application import PAGES
+from streamlog.tools.console.rendering import url
 from tests.console.chromium import WIDTHS, settle
 from tests.fakes.console_markup import SHOWN, plant
 from tests.fakes.console_process import Visitor

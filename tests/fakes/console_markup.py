@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from streamlog.client.sync import Client
-from streamlog.console.application import PAGES
+from streamlog.tools.console.application import PAGES
 from tests.fakes.node_processes import until
 
 MARKUP = "\"'></textarea></title><img/src=x/onerror=alert(1)><x-planted>{{7*7}}"

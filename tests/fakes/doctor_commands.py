@@ -1,7 +1,7 @@
 """Ties each command that the doctor can print to a test that runs it.
 
 `printable_commands` finds the commands in the doctor's source. A test claims one with `@proves`,
-and fails unless it really runs that command. tests/unit/streamlog/doctor/test_commands.py fails when
+and fails unless it really runs that command. tests/unit/streamlog/tools/doctor/test_commands.py fails when
 a command has no claim.
 """
 
@@ -20,7 +20,7 @@ import typer.main
 from typer.testing import CliRunner
 
 from streamlog.cli.main import build
-from streamlog.doctor import Finding, checks
+from streamlog.tools.doctor import Finding, checks
 from tests.fakes.cli_shell import Shell
 
 ROOT = Path(__file__).parents[2]
@@ -96,7 +96,7 @@ def printable_commands() -> set[tuple[str, str]]:
 def _definitions(module: str) -> dict[str, ast.stmt]:
     """Return the top-level statements of a module of the doctor, by the names that they bind."""
     path, named = ROOT / f"{module.replace('.', '/')}.py", dict[str, ast.stmt]()
-    is_doctor = module.startswith("streamlog.doctor.") and path.exists()
+    is_doctor = module.startswith("streamlog.tools.doctor.") and path.exists()
     for node in ast.parse(path.read_text()).body if is_doctor else ():
         match node:
             case ast.FunctionDef(name=name) | ast.ClassDef(name=name):

@@ -15,7 +15,7 @@ from jepsen_like.sim.ports.clock import SimClock
 from streamlog.cli import main, remote
 from streamlog.cli.target import Target
 from streamlog.client import Client
-from streamlog.doctor import Finding, diagnose
+from streamlog.tools.doctor import Finding, diagnose
 from tests.fakes.node_world import NodeWorld
 
 

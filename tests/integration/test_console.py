@@ -15,9 +15,9 @@ import pytest
 from streamlog.client import Client as AsyncClient
 from streamlog.client import TopicPartition
 from streamlog.client.sync import Client
-from streamlog.console import search
-from streamlog.console.application import FORM_BYTES_MAX, PAGES
-from streamlog.console.sessions import KEPT_MAX
+from streamlog.tools.console import search
+from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
+from streamlog.tools.console.sessions import KEPT_MAX
 from tests.fakes.console_markup import MARKUP, OTHERS, SHOWN, plant
 from tests.fakes.console_process import COMMAND, Visitor, console, text_of
 from tests.fakes.node_processes import free_addresses

@@ -12,8 +12,8 @@ import pytest
 from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
 from streamlog.client import Acl, Operation, ResourceType, RoleMember, User
 from streamlog.client.sync import Client
-from streamlog.console import sessions
-from streamlog.console.application import PAGES
+from streamlog.tools.console import sessions
+from streamlog.tools.console.application import PAGES
 from tests.fakes.console_process import Visitor, console, text_of
 from tests.fakes.node_processes import until
 

@@ -1,5 +1,5 @@
 """`streamlog doctor` and `streamlog debug bundle` with real processes; most sick clusters are in
-tests/unit/streamlog/doctor."""
+tests/unit/streamlog/tools/doctor."""
 
 import asyncio
 import base64
@@ -30,7 +30,7 @@ from streamlog.client import (
     TopicPartition,
 )
 from streamlog.client.sync import Client
-from streamlog.doctor.survey import Survey
+from streamlog.tools.doctor.survey import Survey
 from tests.fakes.cli_shell import dev
 from tests.fakes.doctor_commands import proves
 from tests.fakes.node_processes import NodeProcess, free_addresses, until

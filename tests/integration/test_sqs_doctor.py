@@ -3,7 +3,7 @@
 import json
 from uuid import uuid4
 
-from streamlog.doctor import subscriptions
+from streamlog.tools.doctor import subscriptions
 from tests.fakes.node_processes import until
 from tests.integration import test_sqs, test_sqs_dead_letters
 from tests.integration.test_sqs import fifo_topic, subscribe

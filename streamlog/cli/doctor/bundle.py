@@ -25,10 +25,10 @@ from streamlog.cli.output import Output, OutputOption, counted, say, size_text, 
 from streamlog.cli.progress import StatusLine
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
-from streamlog.doctor.checks import judge
 from streamlog.model.redaction import REDACTED
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.version import VERSION
+from streamlog.tools.doctor.checks import judge
 
 LOG_BYTES_MAX: Final = 8 * MIB
 """Of the end of each log."""
@@ -95,7 +95,7 @@ def bundle(
 async def _collect(target: Target, now: str) -> dict[str, Any]:
     """By the name in the file."""
     from streamlog.client import Client
-    from streamlog.doctor.survey import Survey
+    from streamlog.tools.doctor.survey import Survey
 
     async with Client(**target.connection()) as client:
         async with Survey.of(client) as survey:

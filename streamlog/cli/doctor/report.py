@@ -1,4 +1,4 @@
-"""`streamlog doctor`: the findings of `streamlog.doctor`, for a terminal or a script."""
+"""`streamlog doctor`: the findings of `streamlog.tools.doctor`, for a terminal or a script."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from streamlog.cli.output import Output, OutputOption, show_json
 from streamlog.cli.progress import StatusLine
 from streamlog.cli.remote import run
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, Target
-from streamlog.doctor import Finding, Severity, diagnose
+from streamlog.tools.doctor import Finding, Severity, diagnose
 
 WIDTH_MAX: Final = 110
 _COLORS: Final = {Severity.CRITICAL: "red", Severity.WARNING: "yellow", Severity.NOTICE: "cyan"}

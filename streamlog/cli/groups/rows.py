@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.escaping import csv_cell, printable
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
-from streamlog.doctor.stalls import NOT_KNOWN, stall_of
+from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupMember, GroupPartitionLag, TopicPartition

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from streamlog.cli.output import counted, echo, size_text
-from streamlog.doctor.replicas import by_partition, under_replicated
 from streamlog.model.internal_topics import is_internal
+from streamlog.tools.doctor.replicas import by_partition, under_replicated
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicListing

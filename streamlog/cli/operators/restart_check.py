@@ -19,7 +19,7 @@ from streamlog.cli.operators.arrivals import listed, node_of
 from streamlog.cli.operators.waiting import wait_until
 from streamlog.cli.options import NodeId, timeout_option
 from streamlog.cli.output import Output, OutputOption, say
-from streamlog.doctor.replicas import by_partition, in_sync
+from streamlog.tools.doctor.replicas import by_partition, in_sync
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionDescription, ReplicaDescription

@@ -12,10 +12,10 @@ from streamlog.cli.failure import EXIT_FAILED
 from streamlog.cli.operators.cluster import node_rows
 from streamlog.cli.operators.replicas import totals_of
 from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
-from streamlog.doctor import Severity
-from streamlog.doctor.checks import judge
-from streamlog.doctor.facts import TOPICS, Facts
-from streamlog.doctor.protection import Protection
+from streamlog.tools.doctor import Severity
+from streamlog.tools.doctor.checks import judge
+from streamlog.tools.doctor.facts import TOPICS, Facts
+from streamlog.tools.doctor.protection import Protection
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -48,7 +48,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     else is wrong with a node, a full disk say. An open cluster and a certificate that expires soon
     are warned of, and do not change the exit code.
     """
-    from streamlog.doctor.survey import Survey
+    from streamlog.tools.doctor.survey import Survey
 
     cluster = await admin.describe_cluster()
     moving = len(await admin.list_moves(progress=False))

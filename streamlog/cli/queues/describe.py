@@ -17,9 +17,9 @@ from streamlog.cli.options import number_option
 from streamlog.cli.output import Cell, Output, OutputOption, say, show, table, time_text
 from streamlog.cli.queues.filters import filter_text
 from streamlog.cli.watching import INTERVAL_S_MAX, watch
-from streamlog.doctor.checks.queues import RETENTION_PERCENT_MAX
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
+from streamlog.tools.doctor.checks.queues import RETENTION_PERCENT_MAX
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, QueueDescription

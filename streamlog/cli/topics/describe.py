@@ -22,10 +22,10 @@ from streamlog.cli.output import (
 )
 from streamlog.cli.places import bounds_of
 from streamlog.cli.records.positions import parse_time
-from streamlog.doctor.replicas import by_partition, in_sync
 from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.tools.doctor.replicas import by_partition, in_sync
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicDescription

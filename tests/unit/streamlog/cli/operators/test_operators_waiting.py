@@ -35,7 +35,7 @@ from streamlog.client import (
     TopicDescription,
     TopicUnknown,
 )
-from streamlog.doctor.replicas import LAG_MAX
+from streamlog.tools.doctor.replicas import LAG_MAX
 
 
 @pytest.fixture(autouse=True)

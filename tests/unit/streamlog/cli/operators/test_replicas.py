@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from streamlog.cli.operators.replicas import totals_of
 from streamlog.client import ReplicaDescription, TopicListing
-from streamlog.doctor.replicas import LAG_MAX, in_sync
+from streamlog.tools.doctor.replicas import LAG_MAX, in_sync
 
 
 def replica(

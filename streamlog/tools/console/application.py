@@ -1,0 +1,257 @@
+"""The way of every request: the guard, the login, the page, and what is shown when that fails."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import parse_qsl
+
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
+from starlette.routing import Route
+from starlette.staticfiles import StaticFiles
+
+from streamlog.client import (
+    AuthenticationFailed,
+    ClientError,
+    GroupUnknown,
+    PermissionDenied,
+    QueueUnknown,
+    Security,
+    TopicUnknown,
+)
+from streamlog.model.access.entries import USER
+from streamlog.tools.console.fairness import Caller, Limit, TooBusy, Turns
+from streamlog.tools.console.guard import HEADERS, Guard
+from streamlog.tools.console.pages import access, groups, overview, queues, records, topics
+from streamlog.tools.console.proxy import Proxy, without_prefix
+from streamlog.tools.console.rendering import TEMPLATES
+from streamlog.tools.console.sessions import Sessions, new_cookie
+from streamlog.tools.console.visit import Fields, Page, Visit
+
+PAGES: Final = {
+    path: page
+    for module in (overview, topics, records, groups, queues, access)
+    for path, page in module.PAGES.items()
+}
+FORM_BYTES_MAX: Final = 4 << 20
+LOGIN, LOGOUT, STATIC = "/login", "/logout", "/static"
+_STATIC_FILE: Final = re.compile(rf"{STATIC}/([a-z]+\.[a-z]+)")
+
+
+class Refused(Exception):
+    """By the console itself, with an HTTP status."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+FAILURES: Final = (Refused, TooBusy, ClientError, ValueError, TimeoutError)
+"""What a visitor is told; anything else is a defect."""
+TITLES: Final = {
+    400: "That did not work",
+    403: "Not allowed",
+    404: "Not found",
+    413: "Too large",
+    429: "Too many requests",
+    503: "The cluster does not answer",
+}
+
+
+class Console:
+    """Args:
+    bootstrap: "host:port,host:port" of some nodes, which need not run yet.
+    security: Whom to trust; a login in it is not used. A bad CA file raises ValueError.
+    port: Browsers send a host's cookies to all its ports, so each console has its own cookie.
+    host_names: Under which it is reached, besides localhost and IP addresses.
+    read_only: No form is taken but those to log in and out.
+    users_only: Nothing is shown without a login, even if the cluster would serve anybody.
+    public_url, trusted_proxies: See `Proxy`. A bad one raises ValueError.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str,
+        security: Security,
+        port: int,
+        *,
+        host_names: Iterable[str] = (),
+        read_only: bool = False,
+        users_only: bool = False,
+        public_url: str = "",
+        trusted_proxies: Iterable[str] = (),
+    ) -> None:
+        self.proxy = Proxy(public_url, trusted_proxies, [*PAGES, LOGIN, LOGOUT, STATIC])
+        self._guard = Guard(filter(None, [*host_names, self.proxy.host_name]), self.proxy.host)
+        self._sessions, self._port = Sessions(bootstrap, security), port
+        self._static = StaticFiles(packages=[("streamlog.tools.console", "static")])
+        self._requests = Turns("requests", browser=Limit(6, 24), account=Limit(16, 64))
+        self._reads = Turns("reads of records", browser=Limit(2, 6), account=Limit(4, 16))
+        # A node takes 20 logins at a time from one address, and all of ours come from one address.
+        self._logins = Turns(
+            "logins", browser=Limit(1, 2), account=Limit(4, 16), everybody=Limit(12, 200)
+        )
+        self._read_only, self._users_only = read_only, users_only
+        for template in TEMPLATES.list_templates():  # No visitor waits for the compiler.
+            TEMPLATES.get_template(template)
+        self.application = Starlette(
+            routes=[Route("/{path:path}", self._answer, methods=["GET", "POST"])]
+        )
+
+    async def aclose(self) -> None:
+        """End all sessions."""
+        await self._sessions.close()
+
+    async def _answer(self, request: Request) -> Response:
+        if not self._guard.knows_host(request.headers):
+            advice = "unknown host name; start the console with --allow-host NAME\n"
+            return PlainTextResponse(advice, 421, HEADERS)
+        try:
+            prefix = self.proxy.prefix_of(request)
+        except ValueError as error:
+            return PlainTextResponse(f"{error}\n", 400, HEADERS)
+        path = without_prefix(f"/{request.path_params['path']}", prefix)
+        if file := _STATIC_FILE.fullmatch(path):
+            return await self._static.get_response(file[1], request.scope)
+        return await self._answer_page(request, prefix, path)
+
+    async def _answer_page(self, request: Request, prefix: str, path: str) -> Response:
+        sent = request.cookies.get(self._cookie_name(prefix), "")
+        cookie = sent or new_cookie()
+        session = await self._sessions.of(cookie)
+        query = Fields(request.query_params)
+        shown = {
+            "token": self._guard.token_of(cookie),
+            "read_only": self._read_only,
+            "is_logged_in": session is not self._sessions.anonymous,
+            "notice": session.notices.take(query["done"]),
+        }
+        caller = Caller(session.account or self.proxy.address_of(request), sent)
+        visit = Visit(path, query, session, shown, caller, self._reads, prefix)
+        try:
+            async with self._requests.turn(caller):
+                response = await self._route(request, visit, cookie)
+        except AuthenticationFailed:
+            await self._sessions.log_out(cookie)
+            response = RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
+        except FAILURES as error:
+            status = _status_of(error)
+            response = visit.page("error.html", title=TITLES[status], failure=error, status=status)
+            response.status_code = status
+        if not sent:
+            self._set_cookie(request, response, prefix, cookie)
+        response.headers.update(HEADERS)
+        return response
+
+    async def _route(self, request: Request, visit: Visit, cookie: str) -> Response:
+        is_post = request.method == "POST"
+        if is_post:
+            visit.form = await _form_of(request)
+            if not self._guard.is_genuine(request.headers, cookie, visit.form["token"]):
+                raise Refused(
+                    403,
+                    "this form is from another site, or from before the console was started;"
+                    " nothing was done. Open the page again. If this persists behind a proxy, start"
+                    " the console with --public-url.",
+                )
+        if visit.path == LOGIN:
+            return (
+                await self._log_in(request, visit, cookie) if is_post else visit.page("login.html")
+            )
+        if visit.path == LOGOUT and is_post:
+            await self._sessions.log_out(cookie)
+            return RedirectResponse(visit.url(LOGIN), 303)
+        if is_post and self._read_only:
+            raise Refused(403, "this console is read-only; nothing was done")
+        if (page := PAGES.get(visit.path)) is None:
+            raise Refused(404, f"there is no page {visit.path}")
+        # Asked each time: who has lost their login must not see what surveys have kept.
+        visit.shown["identity"] = identity = await visit.admin.who_am_i()
+        if self._users_only and not identity.principal.startswith(USER):
+            if identity.authentication != "off":
+                return RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
+            raise Refused(
+                403,
+                "the cluster has no logins, so whoever reaches this console could do anything."
+                " Close the cluster, or start the console on loopback or with --insecure.",
+            )
+        return await _act(page, visit) if is_post else await page.show(visit)
+
+    async def _log_in(self, request: Request, visit: Visit, cookie: str) -> Response:
+        form, address = visit.form, self.proxy.address_of(request)
+        try:
+            async with self._logins.turn(Caller(address, cookie)):
+                new = await self._sessions.log_in(
+                    form["user"], form["password"], form["key"], address
+                )
+        except (ClientError, TooBusy, ValueError) as error:
+            response = visit.page("login.html", refusal=error)
+            response.status_code = _status_of(error)
+            return response
+        await self._sessions.log_out(cookie)
+        wanted, mark, fields = visit.query["next"].partition("?")
+        path = without_prefix(wanted, visit.prefix)
+        target = visit.url(path) + mark + fields if path in PAGES else visit.url("/")
+        response = RedirectResponse(target, 303)
+        self._set_cookie(request, response, visit.prefix, new)
+        return response
+
+    def _cookie_name(self, prefix: str) -> str:
+        """Consoles behind one proxy may have the same port, but never the same prefix."""
+        return f"streamlog-{self._port}{prefix.replace('/', '.')}"
+
+    def _set_cookie(self, request: Request, response: Response, prefix: str, cookie: str) -> None:
+        response.set_cookie(
+            self._cookie_name(prefix),
+            cookie,
+            path=prefix or "/",  # Other applications behind the same proxy must not receive it.
+            httponly=True,
+            samesite="lax",  # A link in an alert must open its page. No GET changes anything.
+            secure=self.proxy.uses_https(request),
+        )
+
+
+async def _act(page: Page, visit: Visit) -> Response:
+    if (action := page.actions.get(visit.form["action"])) is None:
+        raise Refused(400, f"this page has no action {visit.form['action']!r}")
+    try:
+        return await action(visit)
+    except FAILURES as error:
+        visit.shown["error"] = error
+        response = await page.show(visit)
+        response.status_code = _status_of(error)
+        return response
+    finally:
+        visit.session.surveys.forget(visit.caller)
+
+
+async def _form_of(request: Request) -> Fields:
+    body = bytearray()
+    try:
+        async for part in request.stream():
+            body += part
+            if len(body) > FORM_BYTES_MAX:
+                raise Refused(413, f"a form may have {FORM_BYTES_MAX >> 20} MiB")
+    except ClientDisconnect:
+        raise Refused(400, "the form was cut off") from None
+    fields = parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=200)
+    return Fields((name, text.replace("\r\n", "\n")) for name, text in fields)
+
+
+def _status_of(error: Exception) -> int:
+    match error:
+        case Refused():
+            return error.status
+        case TooBusy():
+            return 429
+        case PermissionDenied() | AuthenticationFailed():
+            return 403
+        case TopicUnknown() | GroupUnknown() | QueueUnknown():
+            return 404
+        case TimeoutError() | ClientError(retriable=True):
+            return 503
+        case _:
+            return 400

@@ -1,0 +1,107 @@
+"""Time series as the paths of an SVG, which templates draw and stretch to any width."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.client import Series
+from streamlog.model.text import size_text
+from streamlog.tools.console.rendering import compact, seconds_text
+
+STEP_MS: Final = 10_000
+"""Between the points that nodes keep."""
+SPAN_MS_MIN: Final = 120_000
+WIDTH, HEIGHT = 1_000, 100
+
+
+@dataclass(frozen=True, slots=True)
+class Scale:
+    """How values are written; the top of an axis is a round number of one of the `units`."""
+
+    form: Callable[[float], str]
+    units: tuple[int, ...] = (1,)
+
+    def top_above(self, value: float) -> float:
+        """Its half is a round number, too."""
+        unit = max((each for each in self.units if each <= value), default=1)
+        count = max(value / unit, 2)
+        power = 10.0 ** math.floor(math.log10(count))
+        return unit * next(power * n for n in (1, 2, 3, 4, 6, 8, 10) if power * n >= count)
+
+
+COUNT: Final = Scale(compact)
+BYTES: Final = Scale(size_text, (1, 1 << 10, 1 << 20, 1 << 30))
+SECONDS: Final = Scale(seconds_text, (1, 60, 3_600, 86_400))
+
+Points = dict[int, float]
+"""Values by Unix milliseconds, ascending."""
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """One series; it is broken where points are missing."""
+
+    label: str
+    stroke: str
+    area: str
+    now: float | None
+    values: list[str]
+    """For each step of the chart, as people read it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    """From `start_ms` to `end_ms`, and from 0 to `top`."""
+
+    lines: list[Line]
+    start_ms: int
+    end_ms: int
+    top: float
+    form: Callable[[float], str]
+
+
+def combined(
+    history: Iterable[Series], name: str, how: Callable[[list[float]], float] = sum
+) -> Points:
+    """The series of this name of all nodes as one."""
+    by_time: dict[int, list[float]] = {}
+    for series in history:
+        if series.name == name:
+            for at_ms, value in series.points:
+                by_time.setdefault(at_ms, []).append(value)
+    return {at_ms: how(by_time[at_ms]) for at_ms in sorted(by_time)}
+
+
+def latest(points: Points) -> float | None:
+    """None: there is no point yet."""
+    return next(reversed(points.values()), None)
+
+
+def chart(series: Mapping[str, Points], scale: Scale) -> Chart | None:
+    """Of series by their labels; None while there is no point."""
+    times = [at_ms for points in series.values() for at_ms in points]
+    if not times:
+        return None
+    end_ms = max(times)
+    steps = range(min(*times, end_ms - SPAN_MS_MIN), end_ms + 1, STEP_MS)
+    top = scale.top_above(max(value for points in series.values() for value in points.values()))
+    lines = [_line(label, points, steps, top, scale.form) for label, points in series.items()]
+    return Chart(lines, steps.start, end_ms, top, scale.form)
+
+
+def _line(
+    label: str, points: Points, steps: range, top: float, form: Callable[[float], str]
+) -> Line:
+    runs: list[list[tuple[float, float]]] = []
+    for index, at_ms in enumerate(steps):
+        if at_ms in points:
+            if at_ms - STEP_MS not in points:
+                runs.append([])
+            runs[-1].append((WIDTH * index / (len(steps) - 1), HEIGHT * (1 - points[at_ms] / top)))
+    paths = ["M" + " ".join(f"{x:.0f},{y:.1f}" for x, y in run) + "h0" for run in runs]
+    areas = (f"{path}V{HEIGHT}H{run[0][0]:.0f}Z" for path, run in zip(paths, runs, strict=True))
+    values = [form(points[at_ms]) if at_ms in points else "–" for at_ms in steps]
+    return Line(label, "".join(paths), "".join(areas), latest(points), values)

@@ -1,0 +1,112 @@
+"""What several pages show of the whole cluster: what nodes store, how far groups are behind, traffic."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from streamlog.client import Admin, ClientError, NodeReplicas, Series
+from streamlog.tools.console.charts import BYTES, COUNT, Chart, chart, combined
+from streamlog.tools.console.group_state import State, stall_now, state_of
+from streamlog.tools.console.surveys import Survey
+from streamlog.tools.console.visit import Visit
+
+DESCRIBED_AT_ONCE: Final = 4
+
+
+@dataclass(slots=True)
+class Stored:
+    """Of a node or a topic. `size_bytes` counts all replicas, `offsets` the leaders' only."""
+
+    size_bytes: int = 0
+    offsets: int = 0
+    replicas: int = 0
+    leaders: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """As told by the nodes that answer."""
+
+    nodes: dict[int, Stored] = field(default_factory=lambda: defaultdict(Stored))
+    topics: dict[str, Stored] = field(default_factory=lambda: defaultdict(Stored))
+    free_bytes: dict[int, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Lag:
+    """Of a group; None: not known."""
+
+    group: str
+    records: int | None
+    seconds: float | None
+    topics: tuple[str, ...]
+    state: State
+
+
+def by_lag(lag: Lag | None) -> tuple[float, int]:
+    """Sorts the group first whose oldest unread record has waited longest."""
+    return (0, 0) if lag is None else (-(lag.seconds or 0), -(lag.records or 0))
+
+
+async def storage_of(visit: Visit) -> Survey[Storage]:
+    """Needs the right to describe the cluster."""
+    return await visit.survey("storage", lambda: _storage(visit.admin))
+
+
+async def lags_of(visit: Visit) -> Survey[dict[str, Lag]]:
+    """By group; one whose coordinator does not answer is left out."""
+    return await visit.survey("lags", lambda: _lags(visit.admin))
+
+
+def traffic_charts(history: Sequence[Series]) -> dict[str, Chart | None]:
+    """By title."""
+    return {
+        f"{unit.capitalize()} per second": chart(
+            {way.capitalize(): combined(history, f"{unit}_{way}") for way in ("in", "out")}, scale
+        )
+        for unit, scale in (("records", COUNT), ("bytes", BYTES))
+    }
+
+
+async def _storage(admin: Admin) -> Storage:
+    async def of_node(address: str) -> NodeReplicas | None:
+        with suppress(ClientError):
+            return await admin.describe_node(address)
+        return None
+
+    nodes = (await admin.describe_cluster()).nodes
+    storage = Storage()
+    for told in filter(None, await asyncio.gather(*(of_node(n.address) for n in nodes if n.live))):
+        storage.free_bytes[told.node_id] = told.disk_free_bytes
+        for replica in told.replicas:
+            for stored in (storage.nodes[told.node_id], storage.topics[replica.topic]):
+                stored.size_bytes += replica.size_bytes
+                stored.replicas += 1
+                if replica.role == "leader":
+                    stored.leaders += 1
+                    # Offset 0 is a control batch: an empty topic must not seem to have records.
+                    first = max(1, replica.start_offset)
+                    stored.offsets += max(0, replica.committed_end_offset - first)
+    return storage
+
+
+async def _lags(admin: Admin) -> dict[str, Lag]:
+    listed, lags = iter(await admin.list_groups()), {}
+
+    async def describe() -> None:
+        for each in listed:
+            with suppress(ClientError):
+                group = await admin.describe_group(each.name)
+                topics = tuple(dict.fromkeys(partition.topic for partition in group.partitions))
+                state = state_of(group, stall_now(group))
+                lags[each.name] = Lag(
+                    each.name, group.lag_records, group.lag_seconds, topics, state
+                )
+
+    await asyncio.gather(*(describe() for _ in range(DESCRIBED_AT_ONCE)))
+    return lags

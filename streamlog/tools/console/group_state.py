@@ -1,0 +1,43 @@
+"""The badge of a consumer group, which is green only while the group is known to keep up."""
+
+from __future__ import annotations
+
+import time
+from typing import Final, NamedTuple
+
+from streamlog.client import GroupDescription, GroupPhase
+from streamlog.tools.doctor.stalls import Stall, stall_of
+
+BEHIND_S: Final = 60
+"""A group is behind when its oldest unread record is this old."""
+SLOW_MS: Final = 30_000
+"""A member is slow when it has handled nothing for this long."""
+_TONES: Final = {GroupPhase.STABLE: "good", GroupPhase.RECONCILING: "warning"}
+
+
+class State(NamedTuple):
+    """The text of a badge, and its class in the style sheet."""
+
+    text: str
+    tone: str
+
+
+def stall_now(group: GroupDescription) -> Stall:
+    """Judge the group by the console's clock."""
+    return stall_of(group, time.time_ns() // 1_000_000)
+
+
+def state_of(group: GroupDescription, stall: Stall) -> State:
+    """Return the group's phase, unless that would hide a problem."""
+    if stall.is_stuck:
+        return State("stuck", "critical")
+    if group.phase is GroupPhase.STABLE:
+        if stall.holdings or any(member.idle_ms >= SLOW_MS for member in group.members):
+            return State("slow", "warning")
+        if (group.lag_seconds or 0) >= BEHIND_S:
+            return State("behind", "warning")
+        if group.findings or not all(member.connected for member in group.members):
+            return State("degraded", "warning")
+        if any(each.end_offset is None for each in group.partitions):
+            return State(group.phase.value, "")  # A leader did not answer, so lag may be hidden.
+    return State(group.phase.value, _TONES.get(group.phase, ""))

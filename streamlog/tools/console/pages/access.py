@@ -1,0 +1,113 @@
+"""Users and their rights: roles, API keys, quotas, ACLs, and what a user may do."""
+
+from __future__ import annotations
+
+import csv
+from collections import defaultdict
+from typing import Final
+
+from starlette.responses import Response
+
+from streamlog.client import AccessChange, Acl, ApiKey, Operation, ResourceType, RoleMember, User
+from streamlog.model.access.entries import ANY, AccessEntry, Quota, resource_text
+from streamlog.tools.console.visit import Fields, Page, Visit
+
+
+async def users(visit: Visit) -> Response:
+    """Also those who have a role or a quota and no entry: users of an OpenID provider, and `*`."""
+    by_user: dict[str, dict[str, list[AccessEntry]]] = defaultdict(lambda: defaultdict(list))
+    for entry in await visit.admin.describe_access():
+        if isinstance(entry, User | RoleMember | ApiKey | Quota):
+            name = entry.name if isinstance(entry, User) else entry.user
+            by_user[name][type(entry).__name__].append(entry)
+    found = visit.matching(sorted(by_user.items()), lambda each: each[0])
+    return visit.page("users.html", users=visit.paged(found))
+
+
+async def acls(visit: Visit) -> Response:
+    """With `user`, also what the node decides for that user on one resource."""
+    query = visit.query
+    entries = [each for each in await visit.admin.describe_access() if isinstance(each, Acl)]
+    decisions = None
+    if query["user"]:
+        name = query["name"].strip() or ANY
+        decisions = await visit.admin.check_access(_type(query), name, user=query["user"].strip())
+    return visit.page(
+        "acls.html",
+        acls=visit.paged(visit.matching(sorted(entries, key=lambda acl: acl.principal), str)),
+        decisions=decisions,
+        operations=list(Operation),
+        resource_text=resource_text,
+    )
+
+
+async def create_user(visit: Visit) -> Response:
+    """With a password, and roles."""
+    form = visit.form
+    # A role may have spaces, and commas if it is quoted, as the name of an LDAP group must be.
+    try:
+        (typed,) = csv.reader([form["roles"]], skipinitialspace=True)
+    except csv.Error as error:
+        raise ValueError(f"roles is not a list of names separated by commas: {error}") from None
+    roles = [role.strip() for role in typed if role.strip()]
+    change = await visit.admin.create_user(form["name"].strip(), form["password"], roles=roles)
+    return _done(visit, change)
+
+
+async def add_role(visit: Visit) -> Response:
+    """To a user."""
+    member = RoleMember(visit.form["role"].strip(), visit.form["member"].strip())
+    return _done(visit, await visit.admin.alter_access(put=[member]))
+
+
+async def add_acl(visit: Visit) -> Response:
+    """A name that ends with * is a prefix; an empty one stands for all."""
+    form = visit.form
+    if (operation := Operation.__members__.get(form["operation"])) is None:
+        raise ValueError(f"operation is none of {', '.join(Operation.__members__)}")
+    name = form["name"].strip() or ANY
+    prefixed = name != ANY and name.endswith(ANY)
+    acl = Acl(
+        form["principal"].strip(),
+        operation,
+        _type(form),
+        name[:-1] if prefixed else name,
+        prefixed,
+        deny=form["effect"] == "deny",
+    )
+    return _done(visit, await visit.admin.alter_access(put=[acl]))
+
+
+async def remove(visit: Visit) -> Response:
+    """The entry with a key. The node refuses a change that would lock the visitor out."""
+    key = visit.form["entry"]
+    found = [each for each in await visit.admin.describe_access() if each.key == key]
+    if not found:
+        raise ValueError(f"there is no {key} any more")
+    bare = [User(each.name) if isinstance(each, User) else each for each in found]
+    return _done(visit, await visit.admin.alter_access(remove=bare))
+
+
+def _type(fields: Fields) -> ResourceType:
+    if (kind := ResourceType.__members__.get(fields["type"])) is None:
+        raise ValueError(f"type is none of {', '.join(ResourceType.__members__)}")
+    return kind
+
+
+def _done(visit: Visit, change: AccessChange) -> Response:
+    told = [
+        f"{verb}: {'; '.join(map(str, entries))}."
+        for verb, entries in (
+            ("Added", change.added),
+            ("Removed", change.removed),
+            ("Not yet confirmed by nodes", change.unconfirmed_node_ids),
+        )
+        if entries
+    ]
+    return visit.done(" ".join(told) or "Nothing was changed.", visit.path)
+
+
+PAGES: Final = {
+    "/users": Page(users, {"create": create_user, "role": add_role, "remove": remove}),
+    "/users/acls": Page(acls, {"add": add_acl, "remove": remove}),
+}

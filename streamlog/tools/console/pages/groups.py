@@ -1,0 +1,130 @@
+"""Consumer groups: their lag, the record that a member holds, and a reset with a preview."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Any, Final
+
+from starlette.responses import Response
+
+from streamlog.client import ConsumerRecord, GroupDescription, TopicPartition
+from streamlog.client.operate.places import bounds_of, offsets_at, outside, planned
+from streamlog.model.text import counted
+from streamlog.tools.console.charts import COUNT, SECONDS, chart, combined
+from streamlog.tools.console.cluster import by_lag, lags_of
+from streamlog.tools.console.group_state import stall_now, state_of
+from streamlog.tools.console.search import consumer_of, record_at
+from streamlog.tools.console.surveys import Survey
+from streamlog.tools.console.visit import Page, Visit
+from streamlog.tools.doctor.stalls import Stall
+
+
+async def group_list(visit: Visit) -> Response:
+    """The one that is furthest behind comes first."""
+    groups = visit.matching(await visit.admin.list_groups(), lambda group: group.name)
+    survey = await lags_of(visit)
+    lags = survey.value or {}
+    if visit.query["sort"] == "records":
+        groups.sort(key=lambda group: by_lag(lags.get(group.name))[1])
+    elif visit.query["sort"] != "name":
+        groups.sort(key=lambda group: by_lag(lags.get(group.name)))
+    most = max((lag.records or 0 for lag in lags.values()), default=0)
+    return visit.page("groups.html", groups=visit.paged(groups), lags=lags, most=most)
+
+
+async def one_group(visit: Visit) -> Response:
+    """Partitions with the oldest unread records first."""
+    name = visit.query["group"]
+    group = await visit.admin.describe_group(name)
+    partitions = sorted(group.partitions, key=lambda each: -(each.lag_seconds or 0))
+    stall = stall_now(group)
+    history, held = await asyncio.gather(
+        visit.survey(("lag", name), lambda: visit.admin.metric_history(group=name)),
+        _held_record(visit, stall),
+    )
+    charts = {
+        title: chart({"Lag": combined(history.value or [], series, max)}, scale)
+        for title, series, scale in (
+            ("Lag in records", "lag_records", COUNT),
+            ("Lag in time", "lag_seconds", SECONDS),
+        )
+    }
+    return visit.page(
+        "group.html",
+        group=group,
+        partitions=visit.paged(partitions),
+        most=max((each.lag_records or 0 for each in partitions), default=0),
+        stall=stall,
+        state=state_of(group, stall),
+        held=held,
+        history=history,
+        charts=charts,
+    )
+
+
+async def preview_reset(visit: Visit) -> Response:
+    """With `to`, what would change. Its form carries these very offsets, so what is done is what was
+    seen, however the logs grow meanwhile."""
+    group = await visit.admin.describe_group(visit.query["group"], lag=False)
+    changes, problem = None, None
+    if visit.query["to"]:
+        try:
+            changes = await _changes(visit, group)
+        except ValueError as error:
+            problem = error
+    return visit.page(
+        "group_reset.html",
+        group=group,
+        topics=list(dict.fromkeys(each.topic for each in group.partitions)),
+        changes=changes,
+        shown=visit.paged(changes or []),
+        problem=problem,
+    )
+
+
+async def reset(visit: Visit) -> Response:
+    """To `offsets`: words of TOPIC/PARTITION/OFFSET."""
+    name = visit.query["group"]
+    places = (word.split("/") for word in visit.form["offsets"].split())
+    offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in places}
+    await visit.admin.reset_group_offsets(name, offsets)
+    told = f"The group was reset in {counted(len(offsets), 'partition')}."
+    return visit.done(told, "/group", group=name)
+
+
+async def _held_record(visit: Visit, stall: Stall) -> Survey[ConsumerRecord | None] | None:
+    """Read the record of the first holding, unless there is none or it is a batch."""
+    if not stall.holdings or not stall.holdings[0].is_one_record:
+        return None
+    held = stall.holdings[0].records
+    pair = TopicPartition(held.topic, held.partition)
+    offsets = range(held.start_offset, held.end_offset)
+    read = partial(record_at, visit.client, pair, offsets)
+    return await visit.reading_survey(("held", pair, offsets), read)
+
+
+async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]]:
+    topic, number = visit.query["topic"], visit.query.number("partition")
+    place = visit.query.place("to")
+    pairs = [
+        (each.topic, each.partition)
+        for each in group.partitions
+        if topic in ("", each.topic) and number in (None, each.partition)
+    ]
+    if not pairs:
+        raise ValueError("the group reads no such partition, and has committed nothing there")
+    bounds = await bounds_of(visit.admin, pairs)
+    async with visit.reading():
+        wanted = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
+    if refused := outside(wanted, bounds):
+        raise ValueError(f"out of range: offset {refused[0]}")
+    rows = planned(group.partitions, bounds, wanted)
+    return [row for row in rows if row["offset"] != row["new_offset"]]
+
+
+PAGES: Final = {
+    "/groups": Page(group_list),
+    "/group": Page(one_group),
+    "/group/reset": Page(preview_reset, {"reset": reset}),
+}

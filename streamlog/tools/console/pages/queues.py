@@ -1,0 +1,207 @@
+"""Queues: their depth and rates, their messages and dead letters, and how they are changed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from starlette.responses import Response
+
+from streamlog.client import (
+    ClientError,
+    DeadLetter,
+    DeadLetterFilter,
+    Series,
+    TopicExists,
+    TopicUnknown,
+)
+from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
+from streamlog.model.settings.queue import QUEUE_SETTINGS
+from streamlog.model.settings.setting import readable
+from streamlog.model.text import counted
+from streamlog.tools.console.charts import COUNT, STEP_MS, Chart, Points, chart, combined
+from streamlog.tools.console.values import PREVIEW_BYTES
+from streamlog.tools.console.visit import PAGE_ROWS, Page, Visit
+
+COUNTED_MAX: Final = 1_000
+"""Dead letters are counted by reading them."""
+REDRIVE_S: Final = 30
+FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
+"""The settings that the form for a new queue offers."""
+
+
+async def queue_list(visit: Visit) -> Response:
+    """With the number of dead letters that wait, where the user may read them."""
+    queues = visit.paged(visit.matching(await visit.admin.list_queues(), lambda queue: queue.name))
+    names = [queue.name for queue in queues.rows if queue.totals.dead_letters]
+
+    async def count() -> dict[str, int]:
+        counts = {}
+        for name in names:
+            with suppress(ClientError):
+                if (in_sqs := await sqs_dead_letter_queue(visit.admin, name)) is None:
+                    counts[name] = await _count(visit, name, DeadLetterFilter())
+                elif in_sqs.messages is not None:
+                    counts[name] = in_sqs.messages
+        return counts
+
+    dead = await visit.reading_survey(("dead", *names), count)
+    return visit.page(
+        "queues.html",
+        queues=queues,
+        dead=dead.value or {},
+        most=COUNTED_MAX,
+        defaults=_settings({}),
+    )
+
+
+async def create(visit: Visit) -> Response:
+    """Create a queue. Without a topic in the form, it gets a topic of its own name."""
+    form = visit.form
+    name, named_topic = form["name"].strip(), form["topic"].strip()
+    create_queue = partial(
+        visit.admin.create_queue,
+        name,
+        topic=named_topic or name,
+        settings={key: form[key].strip() for key in FORM_SETTINGS if form[key].strip()},
+        from_end=form["start"] == "end",
+    )
+    try:
+        is_new = await create_queue()
+    except TopicUnknown:  # The node checks name, settings and permissions first.
+        if named_topic:
+            raise
+        with suppress(TopicExists):
+            await visit.admin.create_topic(name)
+        try:
+            is_new = await create_queue()
+        except ClientError as error:
+            raise ValueError(
+                f"the topic {name} was created, but the queue was not: {error.message}"
+            ) from None
+    told = f"Queue {name} was created." if is_new else f"Queue {name} exists already."
+    return visit.done(told, "/queue", queue=name)
+
+
+async def one_queue(visit: Visit) -> Response:
+    """With its oldest dead letters whose error contains `error`."""
+    name, error = visit.query["queue"], visit.query["error"]
+    queue = await visit.admin.describe_queue(name)
+    topic = queue.settings.get(DEAD_LETTER_TOPIC)
+    in_sqs = await sqs_dead_letter_queue(visit.admin, queue)
+
+    async def find() -> tuple[list[DeadLetter], int]:
+        if in_sqs or not topic:
+            return [], 0
+        where = DeadLetterFilter(error=error)
+        letters = await visit.admin.list_dead_letters(name, where=where, limit=PAGE_ROWS)
+        count = len(letters) if len(letters) < PAGE_ROWS else await _count(visit, name, where)
+        return list(map(_shortened, letters)), count
+
+    dead, history = await asyncio.gather(
+        visit.reading_survey(("letters", name, error), find),
+        visit.survey(("queue", name), lambda: visit.admin.queue_history(name)),
+    )
+    return visit.page(
+        "queue_overview.html",
+        queue=queue,
+        dead=dead,
+        dead_letter_topic=topic,
+        in_sqs=in_sqs,
+        most=COUNTED_MAX,
+        settings=_settings(queue.settings),
+        history=history,
+        charts=_charts(history.value or [], queue.created_at_ms),
+    )
+
+
+async def peek(visit: Visit) -> Response:
+    """Show the oldest messages, which stay in the queue."""
+    queue = await visit.admin.describe_queue(visit.query["queue"])
+    async with visit.reading():
+        messages = await visit.admin.peek_queue(queue.name, PAGE_ROWS)
+    return visit.page("queue_messages.html", queue=queue, messages=messages)
+
+
+async def pause(visit: Visit) -> Response:
+    """Stop deliveries. Workers may finish the messages that they have."""
+    name = visit.query["queue"]
+    await visit.admin.alter_queue(name, settings={"paused": "true"})
+    return visit.done(f"Queue {name} was paused.", visit.path, queue=name)
+
+
+async def resume(visit: Visit) -> Response:
+    """Deliver again, also after the queue's breaker has paused it."""
+    name = visit.query["queue"]
+    await visit.admin.alter_queue(name, reset=["paused"])
+    return visit.done(f"Queue {name} was resumed.", visit.path, queue=name)
+
+
+async def purge(visit: Visit) -> Response:
+    """Drop all messages. The visitor must have typed the queue's name."""
+    name = visit.query["queue"]
+    if visit.form["confirm"].strip() != name:
+        raise ValueError(f"type {name} to purge this queue; nothing was dropped")
+    await visit.admin.purge_queue(name)
+    return visit.done(f"Queue {name} was purged.", visit.path, queue=name)
+
+
+async def redrive(visit: Visit) -> Response:
+    """The one with an `id`, or the oldest `count` that the page's filter passes."""
+    name, error, form = visit.query["queue"], visit.query["error"], visit.form
+    where = DeadLetterFilter(ids=[form["id"]] if form["id"] else None, error=error)
+    limit = form.number("count", 1, COUNTED_MAX) or 1
+    if in_sqs := await sqs_dead_letter_queue(visit.admin, name):
+        raise ValueError(in_sqs.redrive_warning)
+    try:
+        async with asyncio.timeout(REDRIVE_S):
+            count = await visit.admin.redrive_dead_letters(name, where=where, limit=limit)
+    except TimeoutError:
+        raise TimeoutError(f"not done within {REDRIVE_S} s; the list has those left") from None
+    told = f"Redrove {counted(count, 'dead letter')}."
+    return visit.done(told, visit.path, queue=name, error=error)
+
+
+async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:
+    return await visit.admin.redrive_dead_letters(
+        name, where=where, limit=COUNTED_MAX, validate_only=True
+    )
+
+
+def _shortened(letter: DeadLetter) -> DeadLetter:
+    """A survey is kept for a while, and shows previews only."""
+    key, value = (each and each[: PREVIEW_BYTES + 1] for each in (letter.key, letter.value))
+    return replace(letter, key=key, value=value, headers=())
+
+
+def _settings(changed: Mapping[str, str]) -> dict[str, str]:
+    """Return all settings of a queue as people read them."""
+    defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
+    return {
+        key: readable(QUEUE_SETTINGS, key, text) for key, text in {**defaults, **changed}.items()
+    }
+
+
+def _charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Chart | None]:
+    def points(name: str) -> Points:
+        """Earlier points belong to a deleted queue of the same name."""
+        found = combined(history, f"queue_{name}", max)
+        return {at_ms: value for at_ms, value in found.items() if at_ms + STEP_MS > created_at_ms}
+
+    depth = {"Backlog": points("backlog"), "Leased": points("leased")}
+    rates = {"Acknowledged": points("acknowledged"), "Delivered": points("deliveries")}
+    return {"Depth": chart(depth, COUNT), "Messages per second": chart(rates, COUNT)}
+
+
+PAGES: Final = {
+    "/queues": Page(queue_list, {"create": create}),
+    "/queue": Page(
+        one_queue, {"redrive": redrive, "pause": pause, "resume": resume, "purge": purge}
+    ),
+    "/queue/messages": Page(peek),
+}

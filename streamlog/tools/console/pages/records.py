@@ -1,0 +1,158 @@
+"""Records: found, followed live, shown one by one, and produced."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from starlette.responses import Response
+
+from streamlog.client import ConsumerRecord, TopicDescription, TopicPartition
+from streamlog.client.operate.places import bounds_of, offsets_at
+from streamlog.model.places import clipped
+from streamlog.tools.console.pages.topics import figures, heading
+from streamlog.tools.console.search import (
+    Filter,
+    Found,
+    Remaining,
+    consumer_of,
+    offsets_in,
+    record_at,
+    search,
+)
+from streamlog.tools.console.visit import Page, Visit
+
+READ_S: Final = 10
+"""A consumer would wait for ever for a leader that has died."""
+PRODUCE_MS: Final = 10_000
+
+
+async def browse(visit: Visit) -> Response:
+    """The newest first, or with `from` the oldest from there on; `cursor` names what a page has left."""
+    top, query = await heading(visit), visit.query
+    cursors = visit.session.cursors
+
+    async def find() -> tuple[Found, str]:
+        if not query["cursor"]:
+            remaining = await _chosen(visit, top["topic"])
+        elif (kept := cursors.get(query["cursor"])) is not None:
+            remaining = kept
+        else:
+            raise ValueError("this search is too old to go on with; search again")
+        found = await search(visit.client, remaining, _filter(visit), newest=not query["from"])
+        return found, cursors.put(found.remaining, visit.caller) if found.remaining else ""
+
+    result = await visit.reading_survey(visit.here(), find)
+    return visit.page(
+        "topic_records.html", **top, **await figures(visit), result=result, offsets_in=offsets_in
+    )
+
+
+async def tail(visit: Visit) -> Response:
+    """The newest page of what came since the `cursor`, and how much else did. The browser asks once a
+    second, so what it gets is bounded however fast the topic is written."""
+    topic = await visit.admin.describe_topic(visit.query["topic"])
+    bounds = await bounds_of(visit.admin, _pairs(visit, topic))
+    logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
+    before = visit.session.cursors.get(visit.query["cursor"]) or {}
+    new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
+    async with asyncio.timeout(READ_S), visit.reading():
+        found = await search(visit.client, new, _filter(visit), newest=True)
+    visit.session.cursors.take(visit.query["cursor"])
+    return visit.page(
+        "tail.html",
+        topic=topic,
+        rows=found.rows,
+        is_interrupted=bool(visit.query["cursor"] and not before),
+        skipped=offsets_in(found.remaining),
+        cursor=visit.session.cursors.put(logs, visit.caller),
+    )
+
+
+async def one_record(visit: Visit) -> Response:
+    """The first at or after an offset."""
+    return visit.page("record.html", record=await _record(visit))
+
+
+async def download(visit: Visit) -> Response:
+    """Its value as it is, under a type that no browser shows."""
+    record = await _record(visit)
+    name = f"{record.topic}-{record.partition}-{record.offset}.bin"
+    headers = {"Content-Disposition": f'attachment; filename="{name}"'}
+    return Response(record.value or b"", headers=headers, media_type="application/octet-stream")
+
+
+async def new_record(visit: Visit) -> Response:
+    """The form."""
+    return visit.page("topic_produce.html", **await heading(visit), **await figures(visit))
+
+
+async def produce(visit: Visit) -> Response:
+    """One record."""
+    form, topic = visit.form, visit.query["topic"]
+    headers = []
+    for line in filter(str.strip, form["headers"].split("\n")):
+        name, equals, text = line.partition("=")
+        if not equals:
+            raise ValueError(f"the header {line!r} is not NAME=VALUE")
+        headers.append((name.strip(), text.encode()))
+    value = None if form["form"] == "null" else form["value"].encode()
+    if form["form"] == "hex":
+        try:
+            value = bytes.fromhex(form["value"])
+        except ValueError:
+            raise ValueError("the value is not hex; write two digits a byte: 00 ff 1a") from None
+    key, partition = form["key"].encode() or None, form.number("partition")
+    async with visit.client.producer(delivery_timeout_ms=PRODUCE_MS) as producer:
+        at = await producer.send(topic, value, key=key, headers=headers, partition=partition)
+    told = f"The record is stored in partition {at.partition} at offset {at.offset}."
+    return visit.done(told, "/topic", topic=topic)
+
+
+def _filter(visit: Visit) -> Filter:
+    query = visit.query
+    return Filter(query["key"].encode(), query["value"].encode(), query["header"])
+
+
+def _pairs(visit: Visit, topic: TopicDescription) -> list[TopicPartition]:
+    count = len(topic.partitions)
+    number = visit.query.number("partition", 0, count - 1)
+    return [TopicPartition(topic.name, n) for n in (range(count) if number is None else [number])]
+
+
+async def _chosen(visit: Visit, topic: TopicDescription) -> Remaining:
+    bounds = await bounds_of(visit.admin, _pairs(visit, topic))
+    starts = {}
+    if visit.query["from"]:
+        place = visit.query.place("from")
+        starts = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
+    return {
+        TopicPartition(*pair): range(clipped(starts.get(pair, 0), log), log[1])
+        for pair, log in bounds.items()
+    }
+
+
+async def _record(visit: Visit) -> ConsumerRecord:
+    query = visit.query
+    pair = TopicPartition(query["topic"], query.number("partition") or 0)
+    offset = query.number("offset") or 0
+    start, end = (await bounds_of(visit.admin, [pair]))[pair]
+    async with asyncio.timeout(READ_S), visit.reading():
+        record = (
+            await record_at(visit.client, pair, range(offset, end)) if offset >= start else None
+        )
+    if record is None:
+        raise ValueError(
+            f"{pair.topic}/{pair.partition} has no record at offset {offset}; its log begins at"
+            f" {start} and ends at {end}"
+        )
+    return record
+
+
+PAGES: Final = {
+    "/topic": Page(browse),
+    "/topic/tail": Page(tail),
+    "/topic/produce": Page(new_record, {"produce": produce}),
+    "/record": Page(one_record),
+    "/record/value": Page(download),
+}

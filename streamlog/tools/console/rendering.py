@@ -1,0 +1,82 @@
+"""The templates, and how they write numbers, times and addresses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import jinja2
+
+from streamlog.model.text import counted, duration_text, printable, size_text
+from streamlog.model.version import SOFTWARE
+from streamlog.tools.console import values
+
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def url(path: str, /, **fields: object) -> str:
+    """Names go into the query, where any text is safe; empty fields are left out."""
+    query = urlencode({name: value for name, value in fields.items() if value not in (None, "")})
+    return f"{path}?{query}" if query else path
+
+
+def compact(number: float) -> str:
+    """0.4, 12, 1,234, 12.3k, 4.5M."""
+    for unit, letter, least in ((1e9, "G", 1e9), (1e6, "M", 1e6), (1e3, "k", 1e4)):
+        if number >= least:
+            return f"{number / unit:.1f}".removesuffix(".0") + letter
+    return f"{number:.1f}".removesuffix(".0") if number < 10 else f"{number:,.0f}"
+
+
+def seconds_text(seconds: float) -> str:
+    """As `duration_text`."""
+    return duration_text(seconds * 1_000)
+
+
+def moment(unix_ms: int, timespec: str = "seconds") -> str:
+    """In UTC. Producers choose timestamps: one beyond the calendar stays a number."""
+    try:
+        at = EPOCH + timedelta(milliseconds=unix_ms)
+    except OverflowError:
+        return f"@{unix_ms}"
+    return at.isoformat(" ", timespec).removesuffix("+00:00")
+
+
+def _or_dash(form: Callable[..., str]) -> Callable[..., str]:
+    def written(value: Any, *arguments: Any) -> str:
+        unknown = value is None or isinstance(value, jinja2.Undefined)
+        return "–" if unknown else form(value, *arguments)
+
+    return written
+
+
+def _shown(value: object) -> object:
+    """Escape the invisible characters of every value that a template prints.
+
+    A value that is HTML already passes unchanged. A template uses the filter `e` for that, where the
+    exact text matters: in a form field, which is sent back, and in text that has several lines.
+    """
+    return value if hasattr(value, "__html__") else printable(str(value))
+
+
+TEMPLATES: Final = jinja2.Environment(
+    loader=jinja2.PackageLoader("streamlog.tools.console"),
+    autoescape=True,
+    finalize=_shown,
+    auto_reload=False,
+    trim_blocks=True,
+    lstrip_blocks=True,
+)
+TEMPLATES.globals.update(values=values, software=SOFTWARE)
+TEMPLATES.filters.update(
+    number=_or_dash("{:,}".format),
+    compact=_or_dash(compact),
+    counted=partial(counted, grouped=True),
+    size=_or_dash(size_text),
+    duration=_or_dash(duration_text),
+    seconds=_or_dash(seconds_text),
+    moment=_or_dash(moment),
+)

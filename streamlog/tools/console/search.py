@@ -1,0 +1,135 @@
+"""A page of records from several partitions: the newest, or those from a place on, that pass a filter.
+
+Partitions are read in growing windows from one edge, until a page is full or the time is up. What is
+found is merged by timestamp, and what was not looked at or not shown remains for the next page.
+
+Invariant: over all its pages a search shows each record that passes once, and those of a partition in
+order, whatever their timestamps are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import time
+from collections import deque
+from contextlib import aclosing
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final, NamedTuple
+
+from streamlog.client import Client, Consumer, ConsumerRecord, TopicPartition
+from streamlog.client.scan import OffsetRange, Scan
+from streamlog.tools.console.values import preview
+
+PAGE_RECORDS: Final = 50
+SEARCH_S: Final = 2.0
+"""No further window is begun after this."""
+WINDOW_OFFSETS_MAX: Final = 200_000
+"""Of all partitions together, unless they are so many that each would have less than a page."""
+GROWTH: Final = 4
+
+Remaining = dict[TopicPartition, range]
+"""The offsets that are yet to be looked at."""
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """Parts that key and value must contain; `header` is NAME or NAME=PART. Empty ones pass all."""
+
+    key: bytes = b""
+    value: bytes = b""
+    header: str = ""
+
+    def passes(self, record: ConsumerRecord) -> bool:
+        """Upper and lower case differ."""
+        if self.key not in (record.key or b"") or self.value not in (record.value or b""):
+            return False
+        if not self.header:
+            return True
+        name, _, part = self.header.partition("=")
+        return any(n == name and part.encode() in (v or b"") for n, v in record.headers)
+
+
+class Row(NamedTuple):
+    """What a list shows of a record; its size does not depend on the record's."""
+
+    partition: int
+    offset: int
+    timestamp_ms: int
+    key: str | None
+    value: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """One page."""
+
+    rows: list[Row]
+    searched: int
+    """Offsets that are done with."""
+    remaining: Remaining
+
+
+def offsets_in(remaining: Remaining) -> int:
+    """How many there are."""
+    return sum(map(len, remaining.values()))
+
+
+def consumer_of(client: Client) -> Consumer:
+    """One that is sent little ahead: only a few records are wanted."""
+    return client.consumer(below_start="earliest", prefetch_bytes=1 << 20, response_bytes=1 << 17)
+
+
+async def record_at(client: Client, pair: TopicPartition, offsets: range) -> ConsumerRecord | None:
+    """The first one of these offsets. Raises ClientError."""
+    async with consumer_of(client) as consumer:
+        scan = Scan(consumer, [OffsetRange(pair, offsets.start, offsets.stop)])
+        async with aclosing(scan.records()) as batches:
+            async for batch in batches:
+                return batch.records[0]
+    return None
+
+
+async def search(client: Client, remaining: Remaining, wanted: Filter, *, newest: bool) -> Found:
+    """The next page, from the end backwards if the `newest` are to come first. Raises ClientError."""
+    step = -1 if newest else 1
+    unread = {pair: offsets[::step] for pair, offsets in remaining.items()}
+    hits: dict[TopicPartition, list[Row]] = {pair: [] for pair in unread}
+    size, deadline_s = PAGE_RECORDS + 1, time.monotonic() + SEARCH_S
+    async with consumer_of(client) as consumer:
+        while windows := {pair: each[:size][::step] for pair, each in unread.items() if each}:
+            for pair, rows in (await _read(consumer, windows, wanted, newest=newest)).items():
+                hits[pair] += rows
+                is_cut = len(rows) == PAGE_RECORDS
+                passed = unread[pair].index(rows[-1].offset) + 1 if is_cut else size
+                unread[pair] = unread[pair][passed:]
+            if sum(map(len, hits.values())) >= PAGE_RECORDS or time.monotonic() > deadline_s:
+                break
+            size = max(size, min(size * GROWTH, WINDOW_OFFSETS_MAX // len(windows)))
+    merged = heapq.merge(*hits.values(), key=lambda row: row.timestamp_ms, reverse=newest)
+    rows = list(islice(merged, PAGE_RECORDS))
+    shown = set(rows)
+    for pair, found in hits.items():
+        if (left := next((row for row in found if row not in shown), None)) is not None:
+            unread[pair] = range(left.offset, unread[pair].stop, step)
+    rest = {pair: offsets[::step] for pair, offsets in unread.items() if offsets}
+    return Found(rows, offsets_in(remaining) - offsets_in(rest), rest)
+
+
+async def _read(
+    consumer: Consumer, windows: Remaining, wanted: Filter, *, newest: bool
+) -> dict[TopicPartition, list[Row]]:
+    """Of each window up to a page of records that pass, beginning at the edge."""
+    found = {pair: deque[Row](maxlen=PAGE_RECORDS) for pair in windows}
+    consumer.assign([])  # forgets what the last scan has paused
+    scan = Scan(consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()])
+    async for topic, partition, records in scan.records():
+        rows = found[TopicPartition(topic, partition)]
+        passed = list(filter(wanted.passes, records))
+        kept = passed[-PAGE_RECORDS:] if newest else passed[: PAGE_RECORDS - len(rows)]
+        rows += (
+            Row(partition, r.offset, r.timestamp_ms, preview(r.key), preview(r.value)) for r in kept
+        )
+        await asyncio.sleep(0)  # Other visitors' pages come in between.
+    return {pair: list(reversed(rows) if newest else rows) for pair, rows in found.items()}

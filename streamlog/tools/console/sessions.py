@@ -1,0 +1,140 @@
+"""Who visits: a client for each login, and one without credentials for everybody else.
+
+Sessions are in memory only. The browser has a random cookie; the password stays in the session's client,
+which needs it to log in at each node.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from dataclasses import replace
+from typing import Final, Generic, TypeVar
+
+from streamlog.client import CallPolicy, Client, Security
+from streamlog.model.access.entries import USER
+from streamlog.tools.console.fairness import NOBODY, Caller, first_to_go
+from streamlog.tools.console.search import Remaining
+from streamlog.tools.console.surveys import Surveys
+
+T = TypeVar("T")
+
+POLICY: Final = CallPolicy(request_timeout_ms=4_000, total_timeout_ms=4_000)
+"""Somebody waits at the browser."""
+SESSIONS_MAX: Final = 200
+"""One more login ends the oldest session of the user who has the most."""
+USER_SESSIONS_MAX: Final = 10
+"""One more login of a user ends that user's oldest session."""
+LIFETIME_S: Final = 12 * 3_600
+KEPT_MAX: Final = 64
+
+
+def new_cookie() -> str:
+    """Nobody can guess it."""
+    return secrets.token_urlsafe(32)
+
+
+class Kept(Generic[T]):
+    """Values that links refer to by a random name.
+
+    Beyond KEPT_MAX, the oldest value of the caller who has the most is forgotten.
+    """
+
+    def __init__(self) -> None:
+        self._values: dict[str, T] = {}
+        self._owners: dict[str, Caller] = {}
+
+    def put(self, value: T, owner: Caller = NOBODY) -> str:
+        """Keep the value, and return its name."""
+        name = secrets.token_urlsafe(9)
+        self._values[name], self._owners[name] = value, owner
+        if len(self._values) > KEPT_MAX:
+            self.take(first_to_go(self._owners))
+        return name
+
+    def get(self, name: str) -> T | None:
+        """Return the value, or None if it is forgotten."""
+        return self._values.get(name)
+
+    def take(self, name: str) -> T | None:
+        """Return the value as `get` does, and forget it."""
+        self._owners.pop(name, None)
+        return self._values.pop(name, None)
+
+
+class Session:
+    """The client of one user, and what was found with it."""
+
+    def __init__(self, bootstrap: str, security: Security) -> None:
+        self.client = Client(bootstrap, client_id="console", policy=POLICY, security=security)
+        self.admin = self.client.admin()
+        self.account = ""
+        """Whose limits its work counts against. It is empty for the anonymous session."""
+        self.surveys = Surveys()
+        self.cursors = Kept[Remaining]()
+        self.notices = Kept[str]()
+        self.ends_at_s = time.monotonic() + LIFETIME_S
+
+    async def close(self) -> None:
+        """End its calls and connections."""
+        await self.surveys.close()
+        await self.client.close()
+
+
+class Sessions:
+    """Of `security` only whom to trust is taken: a login or a client certificate there would be every
+    visitor's. Raises ValueError for a bad `ca_file`."""
+
+    def __init__(self, bootstrap: str, security: Security) -> None:
+        self._bootstrap = bootstrap
+        self._trust = Security(ca_file=security.ca_file, tls=security.uses_tls)
+        self._by_cookie: dict[str, Session] = {}
+        self.anonymous = Session(bootstrap, self._trust)
+
+    async def of(self, cookie: str) -> Session:
+        """The anonymous one, unless the cookie is of a login that lasts."""
+        while self._by_cookie:
+            oldest, session = next(iter(self._by_cookie.items()))
+            if session.ends_at_s > time.monotonic():
+                break
+            await self.log_out(oldest)
+        return self._by_cookie.get(cookie, self.anonymous)
+
+    async def log_in(self, user: str, password: str, token: str, address: str = "") -> str:
+        """Log in by password, API key or JWT, and return a new cookie. Raises ClientError, ValueError.
+
+        A cluster without logins accepts anybody. The session then counts against the `address`.
+        """
+        if token:
+            security = replace(self._trust, token=token)
+        elif user and password:
+            security = replace(self._trust, user=user, password=password)
+        else:
+            raise ValueError("give a user and its password, or an API key")
+        session = Session(self._bootstrap, security)
+        try:
+            principal = (await session.admin.who_am_i()).principal
+        except BaseException:
+            await session.close()
+            raise
+        cookie = new_cookie()
+        session.account = principal if principal.startswith(USER) else address
+        self._by_cookie[cookie] = session
+        owners = {key: Caller(each.account) for key, each in self._by_cookie.items()}
+        own = [key for key, owner in owners.items() if owner.account == session.account]
+        if len(own) > USER_SESSIONS_MAX:
+            await self.log_out(own[0])
+        elif len(owners) > SESSIONS_MAX:
+            await self.log_out(first_to_go(owners))
+        return cookie
+
+    async def log_out(self, cookie: str) -> None:
+        """The cookie is worth nothing afterwards."""
+        if (session := self._by_cookie.pop(cookie, None)) is not None:
+            await session.close()
+
+    async def close(self) -> None:
+        """End all."""
+        for cookie in list(self._by_cookie):
+            await self.log_out(cookie)
+        await self.anonymous.close()

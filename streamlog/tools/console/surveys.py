@@ -1,0 +1,118 @@
+"""Questions whose cost grows with the cluster. They run beside the pages, which show the last answer.
+
+A survey is asked again only when somebody looks, and rests ten times the processor time that it took: an
+open tab can not keep the nodes busy, and waiting for a dead node is no reason to rest.
+Each session has its own, since each user may see other things.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Hashable
+from math import inf
+from typing import Any, Final, Generic, TypeVar
+
+from streamlog.client import ClientError
+from streamlog.tools.console.fairness import NOBODY, Caller, TooBusy, first_to_go
+
+T = TypeVar("T")
+
+SURVEYS_MAX: Final = 48
+"""The limit for one session. The caller who has started the most loses its least recent one."""
+TIMEOUT_S: Final = 30
+REST_FACTOR: Final = 10
+REST_S_MIN, REST_S_MAX = 1.0, 30.0
+SHOWN_S_MAX: Final = 120
+"""An older answer is not shown while the next one is awaited."""
+
+
+class Survey(Generic[T]):
+    """The last answer to one question: a `value`, an `error`, or neither yet."""
+
+    def __init__(self, owner: Caller = NOBODY) -> None:
+        self.owner = owner
+        self.is_shared = False
+        """Somebody other than the caller who started it has looked at it."""
+        self.value: T | None = None
+        self.error: Exception | None = None
+        self.task: asyncio.Task[None] | None = None
+        self._took_s = self._rest_s = 0.0
+        self._answered_s = -inf
+
+    @property
+    def _is_running(self) -> bool:
+        """A newer answer is on its way."""
+        return self.task is not None and not self.task.done()
+
+    @property
+    def is_pending(self) -> bool:
+        """Who looks again soon will see something else."""
+        return self._is_running or self._answered_s == -inf
+
+    async def look(self, ask: Callable[[], Awaitable[T]], wait_s: float) -> None:
+        """Ask again if it is time, and wait so long for the answer, unless the last one took longer."""
+        age_s = time.monotonic() - self._answered_s
+        if age_s > SHOWN_S_MAX:
+            self.value = self.error = None
+        if not self._is_running and age_s > self._rest_s:
+            self.task = asyncio.create_task(self._run(ask))
+        if self.task is not None and self._is_running and self._took_s < wait_s:
+            await asyncio.wait([self.task], timeout=wait_s)
+        if self.task is not None and self.task.done() and not self.task.cancelled():
+            self.task.result()  # A defect is not hidden.
+
+    def end_rest(self) -> None:
+        """Let the next look ask again."""
+        self._rest_s = 0
+
+    async def _run(self, ask: Callable[[], Awaitable[T]]) -> None:
+        begun_s, used_s = time.monotonic(), time.thread_time()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                self.value, self.error = await ask(), None
+        except (ClientError, TooBusy, ValueError) as error:
+            self.value, self.error = None, error
+        except TimeoutError:
+            self.value, self.error = None, TimeoutError(f"no answer within {TIMEOUT_S} s")
+        self._answered_s = time.monotonic()
+        self._took_s = self._answered_s - begun_s
+        cost_s = 0 if self.error else time.thread_time() - used_s
+        self._rest_s = min(max(REST_S_MIN, REST_FACTOR * cost_s), REST_S_MAX)
+
+
+class Surveys:
+    """Those of one session, by a key that says all that the question depends on."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[Hashable, Survey[Any]] = {}
+        self._cancelled: set[asyncio.Task[None]] = set()
+
+    def of(self, key: Hashable, caller: Caller = NOBODY) -> Survey[Any]:
+        """Return the survey with this key, or a new one."""
+        survey = self._by_key.pop(key) if key in self._by_key else Survey[Any](caller)
+        survey.is_shared |= survey.owner != caller
+        self._by_key[key] = survey
+        if len(self._by_key) > SURVEYS_MAX:
+            self._drop(first_to_go({key: each.owner for key, each in self._by_key.items()}))
+        return survey
+
+    def forget(self, caller: Caller) -> None:
+        """Make the caller's next page show a change. What other visitors wait for is not cancelled."""
+        for key, survey in list(self._by_key.items()):
+            if survey.owner == caller and not survey.is_shared:
+                self._drop(key)
+            else:
+                survey.end_rest()
+
+    async def close(self) -> None:
+        """End all that run."""
+        for key in list(self._by_key):
+            self._drop(key)
+        await asyncio.gather(*self._cancelled, return_exceptions=True)
+
+    def _drop(self, key: Hashable) -> None:
+        task = self._by_key.pop(key).task
+        if task is not None and task.cancel():
+            self._cancelled.add(task)
+            task.add_done_callback(self._cancelled.discard)

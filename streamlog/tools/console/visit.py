@@ -1,0 +1,145 @@
+"""One request as a page sees it: its fields, its user's client, and the ways to answer."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
+from datetime import UTC
+from typing import Any, Final, Generic, TypeVar
+
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from streamlog.model.places import OFFSET_MAX, Place, read_place
+from streamlog.tools.console.fairness import Caller, Turns
+from streamlog.tools.console.rendering import TEMPLATES, url
+from streamlog.tools.console.sessions import Session
+from streamlog.tools.console.surveys import Survey
+
+T = TypeVar("T")
+
+PAGE_ROWS: Final = 50
+OPEN_S: Final = 0.04
+"""So long a page waits for its surveys; it is shown without those that take longer."""
+REFRESH_S: Final = 1.0
+"""The same for a page that is on the screen already, and asks with `wait=1`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Paged(Generic[T]):
+    """The rows of one page of a table; `number` counts from 1."""
+
+    rows: Sequence[T]
+    number: int
+    pages: int
+    total: int
+
+
+class Fields(dict[str, str]):
+    """Of a query or a form; one that is missing is empty."""
+
+    def __missing__(self, name: str) -> str:
+        return ""
+
+    def number(self, name: str, low: int = 0, high: int = OFFSET_MAX) -> int | None:
+        """None: it is empty. Raises ValueError."""
+        text = self[name].strip()
+        if not text:
+            return None
+        if re.fullmatch("[0-9]{1,19}", text) and low <= int(text) <= high:
+            return int(text)
+        allowed = f"{low} or more" if high == OFFSET_MAX else f"{low} to {high}"
+        raise ValueError(f"{name} is {text!r}; allowed is a whole number, {allowed}")
+
+    def place(self, name: str) -> Place:
+        """Times without a zone are UTC, as all that the console shows. Raises ValueError."""
+        now_ms = time.time_ns() // 1_000_000
+        return read_place(name, self[name].strip(), now_ms, lambda at: at.replace(tzinfo=UTC))
+
+
+@dataclass
+class Visit:
+    """`path` is the page's own path, without the `prefix`. `shown` is what every template gets."""
+
+    path: str
+    query: Fields
+    session: Session
+    shown: dict[str, Any]
+    caller: Caller
+    reads: Turns
+    prefix: str = ""
+    form: Fields = field(default_factory=Fields)
+    _surveys: list[Survey[Any]] = field(default_factory=list)
+    _begun_s: float = field(default_factory=time.monotonic)
+
+    def __post_init__(self) -> None:
+        self.client, self.admin = self.session.client, self.session.admin
+
+    async def survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
+        """The answer that there is by the time the page is due."""
+        survey: Survey[T] = self.session.surveys.of(key, self.caller)
+        self._surveys.append(survey)
+        patience_s = REFRESH_S if self.query["wait"] else OPEN_S
+        await survey.look(ask, self._begun_s + patience_s - time.monotonic())
+        return survey
+
+    def reading(self) -> AbstractAsyncContextManager[None]:
+        """Wait for the caller's turn to read records, which is the console's most costly work."""
+        return self.reads.turn(self.caller)
+
+    async def reading_survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
+        """Run a survey that reads records. Accounts do not share it, so none waits for another."""
+
+        async def in_turn() -> T:
+            async with self.reading():
+                return await ask()
+
+        # A browser has no cookie during its first request, so the cookie is not part of the key.
+        return await self.survey((self.caller.account, key), in_turn)
+
+    def paged(self, rows: Sequence[T]) -> Paged[T]:
+        """Those that the field `page` asks for. Raises ValueError."""
+        pages = max(1, -(-len(rows) // PAGE_ROWS))
+        number = min(self.query.number("page", 1) or 1, pages)
+        return Paged(rows[(number - 1) * PAGE_ROWS : number * PAGE_ROWS], number, pages, len(rows))
+
+    def matching(self, rows: Sequence[T], text_of: Callable[[T], str]) -> list[T]:
+        """Those that contain the field `q`, in upper or lower case."""
+        part = self.query["q"].strip().casefold()
+        return [row for row in rows if part in text_of(row).casefold()]
+
+    def url(self, path: str, /, **fields: object) -> str:
+        """Return the address of a page or a static file, as the browser must request it."""
+        return url(self.prefix + path, **fields)
+
+    def here(self, **changed: object) -> str:
+        """The address of this page, with some fields changed."""
+        return self.url(self.path, **{**self.query, "wait": None, "done": None, **changed})
+
+    def page(self, template: str, **values: object) -> Response:
+        """Rendered."""
+        is_pending = any(survey.is_pending for survey in self._surveys)
+        context = {"query": self.query, "form": self.form, "here": self.here, "path": self.path}
+        html = TEMPLATES.get_template(template).render(
+            self.shown, **context, **values, url=self.url, is_pending=is_pending
+        )
+        return HTMLResponse(html)
+
+    def done(self, notice: str, path: str, /, **fields: object) -> Response:
+        """After a change: on to a page, which says what was done."""
+        name = self.session.notices.put(notice, self.caller)
+        return RedirectResponse(self.url(path, **fields, done=name), 303)
+
+
+Handler = Callable[[Visit], Awaitable[Response]]
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """`show` answers a GET and changes nothing. A POST names one of the `actions` in its field
+    `action`; when that fails, the page is shown with the error and with what was typed."""
+
+    show: Handler
+    actions: Mapping[str, Handler] = field(default_factory=dict)

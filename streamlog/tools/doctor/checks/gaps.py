@@ -1,0 +1,73 @@
+"""Checks that tell what the doctor could not see."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from streamlog.model.access.entries import USER
+from streamlog.tools.doctor.facts import CLUSTER, DEAD_LETTERS, Cause, Facts, Gap
+from streamlog.tools.doctor.finding import Symptom, command, first_of
+
+
+def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
+    """No node describes the cluster."""
+    for gap in facts.gaps:
+        if (gap.subject, gap.cause) == (CLUSTER, Cause.FAILURE):
+            yield Symptom(
+                f"no node answers ({gap.detail})",
+                "Check the addresses and TLS settings, and that the nodes run. A node that has just"
+                " started answers once a majority of the controllers runs; its /readyz and its log"
+                " say what it waits for.",
+            )
+
+
+def login_refused(facts: Facts) -> Iterator[Symptom]:
+    """The credentials are missing, wrong, expired or revoked."""
+    if refused := [gap for gap in facts.gaps if gap.cause is Cause.LOGIN]:
+        yield Symptom(
+            f"the cluster wants a valid login ({refused[0].detail})",
+            "Give --user and --password-file, or --token-file, or a profile that has them.",
+        )
+
+
+def not_permitted(facts: Facts) -> Iterator[Symptom]:
+    """The user may not see everything."""
+    denied = [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]
+    if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS)]:
+        user = facts.principal.removeprefix(USER)
+        yield Symptom(
+            _unchecked(undescribed),
+            "An administrator can let this user describe the cluster, all topics and all groups."
+            " An ACL that denies this must be removed, because it overrides one that allows it.",
+            command("acl allow --cluster", user, operation="describe", topic="*", group="*")
+            if user
+            else "",
+        )
+    if unread := [gap for gap in denied if gap.subject.startswith(DEAD_LETTERS)]:
+        yield Symptom(
+            _unchecked(unread),
+            "Dead letters are counted by reading them. An administrator can let this user read the"
+            " dead-letter topic.",
+        )
+
+
+def _unchecked(denied: list[Gap]) -> str:
+    subjects = first_of(gap.subject for gap in denied)
+    return f"not checked for lack of rights: {subjects} ({denied[0].detail})"
+
+
+def not_checked(facts: Facts) -> Iterator[Symptom]:
+    """Questions failed; those to a silent node have a finding of their own."""
+    silent = {node.address for node in facts.nodes if facts.health.get(node.node_id) is None}
+    if failed := [
+        gap
+        for gap in facts.gaps
+        if gap.cause is Cause.FAILURE
+        and gap.subject != CLUSTER
+        and gap.subject.split()[-1] not in silent
+    ]:
+        subjects = first_of(dict.fromkeys(gap.subject for gap in failed))
+        yield Symptom(
+            f"not checked: {subjects} ({failed[0].detail})",
+            "Mend what else was found, and look again.",
+        )

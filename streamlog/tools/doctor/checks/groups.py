@@ -1,0 +1,171 @@
+"""Checks of consumer groups: one finding a group, that with the oldest unread record first."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from streamlog.model.settings.topic import DAY_MS, TopicConfig
+from streamlog.model.text import counted, duration_text, size_text
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.tools.doctor.stalls import NO_PROGRESS, NOT_KNOWN, RESTART_MS, Holding, stall_of
+
+if TYPE_CHECKING:
+    from streamlog.client import GroupDescription, GroupPartitionLag
+
+RETENTION_SHARE_MAX: Final = 0.5
+"""Of what a topic keeps, so much may be unread."""
+HEADROOM: Final = 4
+"""A proposed retention is so many times what is unread."""
+
+
+def _groups(facts: Facts) -> list[GroupDescription]:
+    return sorted(facts.groups, key=lambda group: -(group.lag_seconds or 0))
+
+
+def _behind(group: GroupDescription) -> list[GroupPartitionLag]:
+    behind = (each for each in group.partitions if each.lag_records)
+    return sorted(behind, key=lambda each: -_lag_ms(each))
+
+
+def _lag_ms(partition: GroupPartitionLag) -> float:
+    return (partition.lag_seconds or 0) * 1_000
+
+
+def _name(partition: GroupPartitionLag) -> str:
+    return f"{partition.topic}/{partition.partition}"
+
+
+def group_missed_records(facts: Facts) -> Iterator[Symptom]:
+    """A committed offset is below the start of its log."""
+    for group in _groups(facts):
+        missed = {
+            each: each.start_offset - each.committed.offset
+            for each in _behind(group)
+            if each.committed and each.start_offset and each.committed.offset < each.start_offset
+        }
+        if missed:
+            topic = next(iter(missed)).topic
+            numbers = sorted(each.partition for each in missed if each.topic == topic)
+            yield Symptom(
+                f"group {group.name} missed up to {counted(sum(missed.values()), 'record')}, deleted"
+                f" from {first_of(map(_name, missed))} before it read them",
+                "Keep records longer, or read faster. To go on with the oldest that are left, reset"
+                " the group: the command previews that, and --yes does it.",
+                command(
+                    "group reset",
+                    group.name,
+                    topic=f"{topic}:{','.join(map(str, numbers))}",
+                    to="earliest",
+                ),
+            )
+
+
+def group_near_retention(facts: Facts) -> Iterator[Symptom]:
+    """More than half of what a partition keeps, by age or by size, is unread."""
+    configs = {
+        name: TopicConfig.from_stored({e.key: e.value for e in topic.config if e.overridden})
+        for name, topic in facts.described.items()
+    }
+    for group in _groups(facts):
+        for each in _behind(group):
+            if each.topic in configs and (near := _near(facts, each, configs[each.topic])):
+                behind, kept, setting = near
+                yield Symptom(
+                    f"group {group.name} is {behind} behind in {_name(each)}, which keeps {kept}",
+                    "Start more consumers, or faster ones. Until they have caught up, keep records"
+                    " longer, if the disks have room.",
+                    command("topic alter", each.topic, set=setting),
+                )
+                break
+
+
+def _near(
+    facts: Facts, partition: GroupPartitionLag, config: TopicConfig
+) -> tuple[str, str, str] | None:
+    """How much is unread, how much is kept, and a setting that keeps enough."""
+    lag_ms = _lag_ms(partition)
+    if 0 < RETENTION_SHARE_MAX * config.retention_ms < lag_ms:
+        days = math.ceil(HEADROOM * lag_ms / DAY_MS)
+        enough = f"{days}d" if days < 10 * 365 else "unlimited"
+        return duration_text(lag_ms), duration_text(config.retention_ms), f"retention.ms={enough}"
+    replicas = facts.partitions.get((partition.topic, partition.partition), ())
+    offsets = max(1, (partition.end_offset or 0) - (partition.start_offset or 0))
+    size_bytes = max((each.size_bytes for each in replicas), default=0)
+    lag_bytes = size_bytes * (partition.lag_records or 0) // offsets
+    if 0 < RETENTION_SHARE_MAX * config.retention_bytes < lag_bytes:
+        setting = f"retention.bytes={HEADROOM * lag_bytes}"
+        return f"about {size_text(lag_bytes)}", size_text(config.retention_bytes), setting
+    return None
+
+
+def group_stuck(facts: Facts) -> Iterator[Symptom]:
+    """A member holds a record for minutes, or records wait while their owner commits nothing."""
+    for group in _groups(facts):
+        stall = stall_of(group, facts.now_ms)
+        if stall.cause is not None:
+            yield _stuck_on(group, stall.cause)
+        elif stall.partitions:
+            waiting = sum(each.lag_records or 0 for each in stall.partitions)
+            yield Symptom(
+                f"group {group.name} is stuck in {first_of(map(_name, stall.partitions))}, where"
+                f" {counted(waiting, 'record')} waited for up to"
+                f" {duration_text(_lag_ms(stall.partitions[0]))}; {NOT_KNOWN}",
+                "Look at the consumer's log, and restart a consumer that hangs. The command shows"
+                " each member's client id and host.",
+                command("group describe", group.name),
+            )
+
+
+def _stuck_on(group: GroupDescription, cause: Holding) -> Symptom:
+    held = cause.records
+    offsets = {"from": f"{held.start_offset}:{held.end_offset}"}
+    look = command("consume", held.topic, partition=held.partition, **offsets)
+    problem = f"group {group.name} is stuck: {cause.text}"
+    if not cause.can_skip:
+        advice = "Look at the consumer's log. The command prints what the member holds."
+        return Symptom(problem, f"{cause.why_not_skip} {advice}", look)
+    return Symptom(
+        problem,
+        f"Look at the consumer's log, and at the record ({look}). If it can never be handled, skip"
+        " it: the command previews that, and --yes does it. Then restart the consumer if it still"
+        " hangs.",
+        command(
+            "group reset", group.name, topic=f"{held.topic}:{held.partition}", to=held.end_offset
+        ),
+    )
+
+
+def group_without_members(facts: Facts) -> Iterator[Symptom]:
+    """Records wait, and nobody commits: a reader that assigns itself partitions is no member."""
+    for group in _groups(facts):
+        if not group.empty_since_ms or not group.lag_records:
+            continue
+        commits = (each.committed.committed_at_ms for each in group.partitions if each.committed)
+        idle_ms = facts.now_ms - max(group.empty_since_ms, *commits)
+        if idle_ms >= RESTART_MS:
+            yield Symptom(
+                f"group {group.name} has had no members for {duration_text(idle_ms)}, and is"
+                f" {counted(group.lag_records, 'record')} behind",
+                "Start its consumers. If nobody needs the group any more, delete it.",
+                command("group delete", group.name),
+            )
+
+
+def group_problem(facts: Facts) -> Iterator[Symptom]:
+    """What the coordinator reports, unless the group is told as stuck."""
+    for group in _groups(facts):
+        stall = stall_of(group, facts.now_ms)
+        stuck = stall.member_ids if stall.cause or stall.partitions else ()
+        if found := [
+            e for e in group.findings if e.kind != NO_PROGRESS or e.member_id not in stuck
+        ]:
+            who = f"member {found[0].member_id} " if found[0].member_id else ""
+            yield Symptom(
+                f"group {group.name}: {who}{found[0].detail}",
+                "Restart a consumer that hangs; correct the subscription, or create the topic, where"
+                " one is missing. The command shows each member's client id and host.",
+                command("group describe", group.name),
+            )

@@ -1,0 +1,178 @@
+"""Checks of nodes and controllers. What only a node can know, it reports as a named problem."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from streamlog.model.settings.quantity import MIB
+from streamlog.model.text import size_text
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command, nodes_named
+
+if TYPE_CHECKING:
+    from streamlog.client import NodeDescription
+
+FREE_BYTES_MIN: Final = 256 * MIB
+FREE_SHARE_MIN: Final = 0.1
+"""Of what the node stores."""
+NODES_FOR_A_FAILURE: Final = 3
+"""The fewest of which a majority is left when one fails."""
+_DISK_FULL: Final = ("disk_full",)
+_CLOCKS: Final = ("clock_wrong", "clocks_disagree")
+_MAKE_ROOM: Final = (
+    "Add space, or delete old records of the largest topics, which the command lists: lower their"
+    " retention.ms or retention.bytes, or run streamlog topic trim TOPIC --before OFFSET. Never"
+    " delete files in the data directory."
+)
+
+
+def active_nodes(facts: Facts) -> list[int]:
+    """Those that live and take new replicas."""
+    return [node.node_id for node in facts.nodes if node.live and node.condition == "active"]
+
+
+def no_majority(facts: Facts) -> Iterator[Symptom]:
+    """The metadata has no leader."""
+    if facts.cluster is None or facts.cluster.metadata_leader_node_id:
+        return
+    controllers = [node for node in facts.nodes if node.controller]
+    down = [node.node_id for node in controllers if not node.live]
+    if 2 * len(down) < len(controllers):
+        yield Symptom(
+            "the metadata has no leader, although a majority of the controllers runs",
+            "An election takes seconds. If this lasts, /readyz and the log of each controller say"
+            " what it waits for.",
+        )
+        return
+    left = [node.address for node in controllers if node.live]
+    yield Symptom(
+        f"the metadata has no leader: {len(down)} of {len(controllers)} controllers are down",
+        f"Start {nodes_named(down)}, or mend the network. Only if their disks are gone for good,"
+        " see what a forced recovery would keep.",
+        command("cluster force-recover --dry-run", node=left[0]) if left else "",
+    )
+
+
+def node_down(facts: Facts) -> Iterator[Symptom]:
+    """The answering node does not hear of it."""
+    for node in facts.nodes:
+        if not node.live:
+            yield Symptom(
+                f"node {node.node_id} ({node.address}) is down, or cut off",
+                "Start it; the last line of its log says why it ended. If its disk is gone, start"
+                f" a new node, then: streamlog node replace {node.node_id} --with NEW",
+            )
+
+
+def node_silent(facts: Facts) -> Iterator[Symptom]:
+    """Nodes hear of it, and this client does not."""
+    for node in facts.nodes:
+        if node.live and facts.health.get(node.node_id) is None:
+            yield Symptom(
+                f"node {node.node_id} does not answer: what is wrong with it is not known",
+                f"Other nodes hear of it. Check that clients can reach {node.address} (its setting"
+                " advertised, firewalls), and that it is not overloaded.",
+            )
+
+
+def disk_full(facts: Facts) -> Iterator[Symptom]:
+    """A node says so."""
+    for name, problem in _reported(facts):
+        if name in _DISK_FULL:
+            yield Symptom(problem, _MAKE_ROOM, command("topic list --size"))
+
+
+def clock_wrong(facts: Facts) -> Iterator[Symptom]:
+    """A node says that its clock differs from the others'."""
+    for name, problem in _reported(facts):
+        if name in _CLOCKS:
+            yield Symptom(
+                problem,
+                "Switch NTP on where the clock is wrong. The node needs no restart.",
+            )
+
+
+def node_problem(facts: Facts) -> Iterator[Symptom]:
+    """Whatever else a node reports, also one of a later release."""
+    for name, problem in _reported(facts):
+        if name not in _DISK_FULL + _CLOCKS:
+            yield Symptom(problem, f"Do as the node says; its log has the problem as {name}.")
+
+
+def _reported(facts: Facts) -> list[tuple[str, str]]:
+    return [
+        (each.name, f"node {each.node_id}: {each.detail}")
+        for node in facts.answers
+        for each in node.problems
+    ]
+
+
+def disk_low(facts: Facts) -> Iterator[Symptom]:
+    """Little is free, and the disk is not full yet."""
+    full = {each.node_id for n in facts.answers for each in n.problems if each.name in _DISK_FULL}
+    for node in sorted(facts.stored.values(), key=lambda each: each.disk_free_bytes):
+        size_bytes = sum(replica.size_bytes for replica in node.replicas)
+        needed_bytes = max(FREE_BYTES_MIN, FREE_SHARE_MIN * size_bytes)
+        if node.disk_free_bytes < needed_bytes and node.node_id not in full:
+            yield Symptom(
+                f"node {node.node_id} has only {size_text(node.disk_free_bytes)} free on its disk,"
+                f" and stores {size_text(size_bytes)}",
+                _MAKE_ROOM,
+                command("topic list --size"),
+            )
+
+
+def few_controllers(facts: Facts) -> Iterator[Symptom]:
+    """There are nodes enough for the metadata to survive a failure, and it would not."""
+    controllers = [node.node_id for node in facts.nodes if node.controller]
+    active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
+    if len(controllers) < NODES_FOR_A_FAILURE <= len(active):
+        yield Symptom(
+            f"the metadata is kept only by {nodes_named(controllers)}",
+            "Let three nodes be controllers.",
+            command("cluster controllers", *sorted(active[:NODES_FOR_A_FAILURE])),
+        )
+
+
+def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
+    """An operator took it out, and may have forgotten it."""
+    for node in facts.nodes:
+        if node.condition == "maintenance":
+            yield Symptom(
+                f"node {node.node_id} is in maintenance",
+                "When the work on it is done, take it back into service.",
+                command("node maintenance", node.node_id, "off"),
+            )
+        elif node.condition == "draining":
+            yield Symptom(
+                f"node {node.node_id} is being drained, or was",
+                f"Once it is empty, {_removal(facts, node)}. Or take it back into service, which"
+                " the command does.",
+                command("node undrain", node.node_id),
+            )
+
+
+def _removal(facts: Facts, node: NodeDescription) -> str:
+    """Return the steps that remove an empty node. A controller must first be succeeded."""
+    removal = f"remove it ({command('node remove', node.node_id)})"
+    if not node.controller:
+        return removal
+    controllers = [each.node_id for each in facts.nodes if each.controller]
+    spare = [node_id for node_id in active_nodes(facts) if node_id not in controllers]
+    others = sorted([*(each for each in controllers if each != node.node_id), *spare[:1]])
+    if not others:
+        return f"and another node is the controller, {removal}"
+    return f"name other controllers ({command('cluster controllers', *others)}) and {removal}"
+
+
+def version_not_raised(facts: Facts) -> Iterator[Symptom]:
+    """All nodes were upgraded."""
+    cluster = facts.cluster
+    if cluster and cluster.newest_cluster_version > cluster.cluster_version:
+        yield Symptom(
+            f"the cluster has version {cluster.cluster_version}, and all nodes know"
+            f" {cluster.newest_cluster_version}",
+            "Raise it once the release has done well for a while: there is no way back.",
+            command("cluster raise-version"),
+        )

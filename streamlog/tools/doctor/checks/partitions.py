@@ -1,0 +1,96 @@
+"""Checks of partitions and their replicas; however many are affected, they make few findings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from streamlog.model.internal_topics import is_internal
+from streamlog.model.text import counted
+from streamlog.tools.doctor import replicas
+from streamlog.tools.doctor.checks.nodes import NODES_FOR_A_FAILURE, active_nodes
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_named
+
+
+def partitions_without_leader(facts: Facts) -> Iterator[Symptom]:
+    """The answering node knows none."""
+    if facts.cluster is None or not (count := facts.cluster.leaderless_partition_count):
+        return
+    names = first_of(
+        f"{topic.name}/{number}"
+        for topic in facts.topics
+        for number in range(topic.partition_count)
+        if all(each.role != "leader" for each in facts.partitions.get((topic.name, number), ()))
+    )
+    yield Symptom(
+        f"{counted(count, 'partition')} without a leader" + (f": {names}" if names else ""),
+        _start_nodes(facts, "An election takes seconds; look again.")
+        + " If a majority of the disks is gone for good, continue with a replica that is left:"
+        " streamlog partition force-recover TOPIC PARTITION --node ADDRESS",
+        command("cluster partitions --leaderless"),
+    )
+
+
+def under_replicated(facts: Facts) -> Iterator[Symptom]:
+    """A replica is down or far behind; not judged unless all live nodes told of theirs."""
+    if not facts.stored or facts.stored.keys() != facts.health.keys():
+        return
+    if pairs := replicas.under_replicated(facts.topics, facts.partitions):
+        yield Symptom(
+            f"{counted(len(pairs), 'partition')} with too few replicas in sync:"
+            f" {first_of(f'{topic}/{number}' for topic, number in pairs)}",
+            _start_nodes(
+                facts,
+                "Replicas catch up by themselves. If this lasts, look at the disk and the network"
+                " of the node that is not in sync.",
+            ),
+            command("topic describe", pairs[0][0]),
+        )
+
+
+def _start_nodes(facts: Facts, otherwise: str) -> str:
+    down = [node.node_id for node in facts.nodes if not node.live]
+    return f"Start {nodes_named(down)}." if down else otherwise
+
+
+def data_damaged(facts: Facts) -> Iterator[Symptom]:
+    """A node could not read back part of a log, and has not repaired it."""
+    for node in facts.answers:
+        if node.range_count:
+            names = dict.fromkeys(
+                f"{each.topic}/{each.partition}" if each.topic else "the metadata"
+                for each in node.ranges
+            )
+            yield Symptom(
+                f"node {node.node_id} has {counted(node.range_count, 'damaged range')} not repaired"
+                f" yet, of {first_of(names)}",
+                "It repairs them from other replicas by itself; if this lasts, event"
+                " repair_postponed in its log says why. Where no replica is sound, put the file back"
+                " from a backup, or trim the topic past the damage. Check the disk.",
+            )
+
+
+def replicas_lost(facts: Facts) -> Iterator[Symptom]:
+    """A node may have forgotten what they promised."""
+    for node in facts.stored.values():
+        if names := [f"{each.topic}/{each.partition}" for each in node.replicas if each.lost]:
+            yield Symptom(
+                f"node {node.node_id} has {counted(len(names), 'lost replica')}: {first_of(names)}",
+                "New replicas take their places by themselves, and the command lists those that are"
+                " being copied. A partition that has lost a majority has no leader, which is a"
+                " finding of its own. Check the disk.",
+                command("partition moves"),
+            )
+
+
+def single_replica(facts: Facts) -> Iterator[Symptom]:
+    """There are nodes enough for a topic to survive a failure, and it would not."""
+    if len(active_nodes(facts)) < NODES_FOR_A_FAILURE:
+        return
+    for topic in sorted(facts.topics, key=lambda each: is_internal(each.name)):
+        if topic.replication_factor == 1:
+            yield Symptom(
+                f"topic {topic.name} has only one replica",
+                "Give it three; its records are copied while clients go on.",
+                command("topic alter", topic.name, replication_factor=NODES_FOR_A_FAILURE),
+            )

@@ -1,0 +1,114 @@
+"""Checks of queues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from streamlog.model.access.entries import USER
+from streamlog.model.text import counted, duration_text
+from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, Facts
+from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.tools.doctor.subscriptions import HELD_MS
+
+UNATTENDED_MS: Final = 300_000
+"""A queue has no workers if a message has been ready for this long and nobody asks for it."""
+RETENTION_PERCENT_MAX: Final = 50
+"""The doctor warns when a queue's oldest message has used up more of its retention than this."""
+
+
+def queue_problem(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues whose coordinator reports a problem."""
+    for queue in facts.queues:
+        if queue.problems:
+            yield Symptom(
+                f"queue {queue.name}: {queue.problems[0]}",
+                "Remove the cause, and the queue continues by itself. If its owner lacks a permission,"
+                " grant it, or run streamlog queue alter with --take-ownership as a user who has it.",
+                command("queue describe", queue.name),
+            )
+
+
+def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues whose oldest message has used up more than half of its topic's retention."""
+    for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
+        if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
+            lost = f"; it has had {counted(queue.totals.deleted, 'message')} deleted before their delivery"
+            yield Symptom(
+                f"queue {queue.name} has a backlog of {counted(queue.backlog, 'message')}, and the"
+                f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
+                + (lost if queue.totals.deleted else ""),
+                "Start more workers. Until they have caught up, let the queue hold retention back,"
+                " if the disks have room.",
+                command("queue alter", queue.name, set="hold.retention=true"),
+            )
+
+
+def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues that work without anybody's permissions in a cluster that has logins."""
+    for queue in facts.queues if facts.principal.startswith(USER) else ():
+        if not queue.owner:
+            yield Symptom(
+                f"queue {queue.name} has no owner",
+                "Take it over, logged in as the user of the application that it belongs to.",
+                command("queue alter --take-ownership", queue.name),
+            )
+
+
+def queue_paused(facts: Facts) -> Iterator[Symptom]:
+    """By its setting, or by its breaker."""
+    for queue in facts.queues:
+        if queue.paused:
+            yield Symptom(
+                f"queue {queue.name} is paused {queue.paused}",
+                "When its workers can handle messages again, let it go on.",
+                command("queue alter", queue.name, unset="paused"),
+            )
+
+
+def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
+    """Messages are ready, and nobody has or asks for any."""
+    for queue in sorted(facts.queues, key=lambda each: -each.oldest_age_ms):
+        attended = queue.leased or queue.delayed or queue.waiting_receivers
+        if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
+            yield Symptom(
+                f"queue {queue.name} has no workers, and {counted(queue.ready, 'message')} ready,"
+                f" the oldest from {duration_text(queue.oldest_age_ms)} ago",
+                "Start its workers. If nobody needs the queue any more, delete it.",
+                command("queue delete", queue.name),
+            )
+
+
+def subscription_held(facts: Facts) -> Iterator[Symptom]:
+    """Find the SNS subscriptions that have not delivered a message for several minutes."""
+    for topic, held in facts.held_subscriptions.items():
+        for each in held:
+            yield Symptom(
+                f"the subscription of the SQS queue {each.queue} to {topic} is more than"
+                f" {duration_text(HELD_MS)} behind",
+                "Check that an SQS gateway is running. Then call GetSubscriptionAttributes with the"
+                f" SubscriptionArn {each.arn}. Its attribute DeliveryProblem says what to fix.",
+            )
+
+
+def dead_letters(facts: Facts) -> Iterator[Symptom]:
+    """Find dead letters that were neither redriven nor purged, or are in an SQS dead-letter queue."""
+    for name, count in sorted(facts.dead_letters.items(), key=lambda each: -each[1]):
+        if count:
+            at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
+            yield Symptom(
+                f"queue {name} has {at_least}{counted(count, 'dead letter')}",
+                f"See why they failed ({command('queue dlq list', name)}), fix that, and redrive"
+                " them; or give them up with streamlog queue dlq purge.",
+                command("queue dlq redrive", name),
+            )
+    for target in {each.name: each for each in facts.sqs_dead_letters.values()}.values():
+        if target.messages:
+            sources = (k for k, each in facts.sqs_dead_letters.items() if each.name == target.name)
+            yield Symptom(
+                f"queue {target.name}, the SQS dead-letter queue of {first_of(sources)}, holds"
+                f" {counted(target.messages, 'message')}",
+                f"Look at the messages and fix the cause of their failure. {target.advice}"
+                " To give them up, call PurgeQueue.",
+                command("queue receive", target.name, number=10),
+            )

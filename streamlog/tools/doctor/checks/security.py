@@ -1,0 +1,53 @@
+"""Checks of certificates, TLS and logins."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from streamlog.model.text import duration_text
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command
+from streamlog.tools.doctor.protection import Protection
+
+
+def certificate_expired(facts: Facts) -> Iterator[Symptom]:
+    """Of a node that still answers."""
+    for left_ms, node_id in _due(facts):
+        if left_ms <= 0:
+            yield _renew(f"a certificate of node {node_id} expired {duration_text(-left_ms)} ago")
+
+
+def certificate_expiring(facts: Facts) -> Iterator[Symptom]:
+    """The node says that its renewal is due."""
+    for left_ms, node_id in _due(facts):
+        if left_ms > 0:
+            yield _renew(f"a certificate of node {node_id} expires in {duration_text(left_ms)}")
+
+
+def _due(facts: Facts) -> list[tuple[int, int]]:
+    return sorted(
+        (node.security.certificate_expires_at_ms - facts.now_ms, node.node_id)
+        for node in facts.answers
+        if node.security and node.security.renewal_due
+    )
+
+
+def _renew(problem: str) -> Symptom:
+    return Symptom(
+        problem,
+        "Renew it in the directory that holds the cluster's CA (here: certs), or with your own CA,"
+        " and copy the files to the node's certs.dir. The node needs no restart.",
+        command("certs renew", "certs"),
+    )
+
+
+def cluster_open(facts: Facts) -> Iterator[Symptom]:
+    """A step of docs/operators/securing-a-cluster.md is left."""
+    protection = Protection.of(facts)
+    remedy = f"The next step to close it: {protection.next_step}."
+    if protection.is_open:
+        yield Symptom(
+            "the cluster is open: whoever reaches it may read and change everything", remedy
+        )
+    elif protection.next_step:
+        yield Symptom("clients may connect without TLS", remedy)

@@ -1,0 +1,185 @@
+"""Asks a cluster for `Facts`, within a time limit; a question that fails is a `Gap`.
+
+Invariant: no question changes the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Final, TypeVar
+
+from streamlog.client import (
+    Admin,
+    AuthenticationFailed,
+    CallPolicy,
+    Client,
+    ClientError,
+    ClusterDescription,
+    GroupDescription,
+    GroupUnknown,
+    PermissionDenied,
+    QueueDescription,
+    QueueUnknown,
+    TopicUnknown,
+)
+from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
+from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
+from streamlog.tools.doctor.facts import (
+    CLUSTER,
+    DEAD_LETTERS,
+    DEAD_LETTERS_MAX,
+    TOPICS,
+    Cause,
+    Facts,
+    Gap,
+)
+from streamlog.tools.doctor.subscriptions import SNS_PREFIX, held_subscriptions
+
+QUESTION_TIMEOUT_MS: Final = 5_000
+TOTAL_TIMEOUT_MS: Final = 20_000
+QUESTIONS_AT_ONCE: Final = 16
+"""Of one kind."""
+_POLICY: Final = CallPolicy(request_timeout_ms=3_000, total_timeout_ms=3_000)
+"""The client gives up before a question does, and so says why."""
+
+AnswerT = TypeVar("AnswerT")
+
+
+class Survey:
+    """One look at a cluster, which begins when this is made."""
+
+    def __init__(self, admin: Admin, now_ms: int) -> None:
+        self.admin = admin
+        self.gaps: list[Gap] = []
+        self._now_ms = now_ms
+        self._loop = asyncio.get_running_loop()
+        self._deadline_s = self._loop.time() + TOTAL_TIMEOUT_MS / 1_000
+
+    @classmethod
+    @asynccontextmanager
+    async def of(cls, client: Client) -> AsyncIterator[Survey]:
+        """On the client's connections, with a patience of its own."""
+        async with Admin(**{**client.settings, "policy": _POLICY}) as admin:
+            yield cls(admin, client.settings["environment"].clock.wall_ms())
+
+    async def ask(self, subject: str, call: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
+        """The answer; None: the subject was deleted a moment ago, or there is a new gap."""
+        left_s = min(QUESTION_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
+        try:
+            if left_s <= 0:
+                raise TimeoutError
+            async with asyncio.timeout(left_s):
+                return await call()
+        except (GroupUnknown, QueueUnknown, TopicUnknown):
+            pass
+        except AuthenticationFailed as error:
+            self.gaps.append(Gap(subject, Cause.LOGIN, str(error)))
+        except PermissionDenied as error:
+            self.gaps.append(Gap(subject, Cause.RIGHTS, str(error)))
+        except ClientError as error:
+            self.gaps.append(Gap(subject, Cause.FAILURE, str(error)))
+        except TimeoutError:
+            self.gaps.append(Gap(subject, Cause.FAILURE, "no answer in time"))
+        return None
+
+    async def ask_each(
+        self, kind: str, names: Iterable[str], call: Callable[[str], Awaitable[AnswerT]]
+    ) -> dict[str, AnswerT]:
+        """The answers that came, by name."""
+        waiting, answers = iter(names), dict[str, AnswerT]()
+
+        async def work() -> None:
+            for name in waiting:
+                if (answer := await self.ask(f"{kind} {name}", partial(call, name))) is not None:
+                    answers[name] = answer
+
+        await asyncio.gather(*(work() for _ in range(QUESTIONS_AT_ONCE)))
+        return dict(sorted(answers.items()))
+
+    async def nodes(self, cluster: ClusterDescription | None) -> Facts:
+        """Nodes, replicas and topics."""
+        live = {
+            each.address: each.node_id for each in (cluster.nodes if cluster else ()) if each.live
+        }
+        health, stored, topics = await asyncio.gather(
+            self.ask_each("node", live, self.admin.describe_damage),
+            self.ask_each("the replicas on", live, self.admin.describe_node),
+            self.ask(TOPICS, self.admin.list_topics),
+        )
+        return Facts(
+            self._now_ms,
+            cluster,
+            health={node_id: health.get(address) for address, node_id in live.items()},
+            stored={node_id: stored[at] for at, node_id in live.items() if at in stored},
+            topics=topics or (),
+            gaps=tuple(self.gaps),
+        )
+
+    async def everything(self) -> Facts:
+        """Also groups and queues; of a user who may not see the cluster, those that it may see."""
+        cluster = await self.ask(CLUSTER, self.admin.describe_cluster)
+        if cluster is None and all(gap.cause is not Cause.RIGHTS for gap in self.gaps):
+            return Facts(self._now_ms, gaps=tuple(self.gaps))
+        facts, principal = await asyncio.gather(self.nodes(cluster), self._rights(cluster))
+        groups, (queues, dead) = await asyncio.gather(self._groups(), self._queues())
+        behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
+        described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
+        held = await self.ask_each(
+            "the subscriptions of",
+            [each.name for each in queues if each.name.startswith(SNS_PREFIX)],
+            partial(held_subscriptions, self.admin, self._now_ms),
+        )
+        return replace(
+            facts,
+            described=described,
+            groups=groups,
+            queues=queues,
+            dead_letters={k: each for k, each in dead.items() if isinstance(each, int)},
+            sqs_dead_letters={k: each for k, each in dead.items() if not isinstance(each, int)},
+            held_subscriptions=held,
+            principal=principal,
+            gaps=tuple(self.gaps),
+        )
+
+    async def _groups(self) -> list[GroupDescription]:
+        names = [each.name for each in await self.ask("groups", self.admin.list_groups) or ()]
+        return list((await self.ask_each("group", names, self.admin.describe_group)).values())
+
+    async def _queues(
+        self,
+    ) -> tuple[Sequence[QueueDescription], dict[str, int | SqsDeadLetterQueue]]:
+        queues = await self.ask("queues", self.admin.list_queues) or ()
+        names = [each.name for each in queues if each.totals.dead_letters]
+        return queues, await self.ask_each(DEAD_LETTERS, names, self._dead_letters)
+
+    async def _dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
+        """Return the SQS dead-letter queue that holds a queue's dead letters, or else their number."""
+        count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
+        return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
+
+    async def _rights(self, cluster: ClusterDescription | None) -> str:
+        """Who asks. Lists leave out silently what a user may not see, so that is noted here."""
+        me = await self.ask("the user's rights", self.admin.who_am_i)
+        if me is None or not me.principal.startswith(USER):
+            return ""
+        own = {me.principal, f"{USER}*", *(ROLE + role for role in me.roles)}
+        for kind, subject in (
+            (ResourceType.TOPIC, "some topics"),
+            (ResourceType.GROUP, "some groups and queues"),
+        ):
+            check = partial(self.admin.check_access, kind)
+            if cluster is None or (told := await self.ask("the user's rights", check)) is None:
+                continue
+            allowed = [
+                each.allowed
+                for each in told
+                if each.principal in own and each.operation is Operation.DESCRIBE
+            ]
+            if not (allowed and all(allowed)):
+                detail = f"{me.principal} may not describe every {kind.name.lower()}"
+                self.gaps.append(Gap(subject, Cause.RIGHTS, detail))
+        return me.principal

@@ -113,9 +113,9 @@ test-lowest: install  ## Tests with the oldest versions of other packages that p
 	  $$($(BIN)/pip freeze | grep -E '^(pytest|hypothesis)')
 	$(VENV)/lowest/bin/python -m pytest -W ignore::DeprecationWarning -n $(JOBS) -rR --reruns $(RERUNS) \
 	  tests/unit/streamlog/cli tests/unit/streamlog/client/connections tests/unit/streamlog/host \
-	  tests/unit/streamlog/server/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
+	  tests/unit/streamlog/node/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
 	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py \
-	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/server/metrics/test_alerts.py
+	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/node/metrics/test_alerts.py
 
 test-newest: install  ## Some tests with Python 3.14 and the newest gRPC and protobuf; NEWEST_PYTHON=/path/to/python.
 	$(BIN)/uv venv --quiet --clear --no-python-downloads --python $(NEWEST_PYTHON) $(VENV)/newest

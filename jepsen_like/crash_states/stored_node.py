@@ -1,6 +1,6 @@
 """A node's store in one life on a recorded disk, and what it promises as it goes.
 
-The store is put together as the node does it (`streamlog.server.node`): lock, identity, store.
+The store is put together as the node does it (`streamlog.node.node`): lock, identity, store.
 What is asked of it comes from a workload; what it reports is noted as a promise at that moment.
 """
 

@@ -24,8 +24,8 @@ from streamlog.access.ports import AccessPorts
 from streamlog.model.access import scram
 from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server import health, reflection
-from streamlog.server.node import PUBLIC_SERVICES, build_node
+from streamlog.node import health, reflection
+from streamlog.node.node import PUBLIC_SERVICES, build_node
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 T = TypeVar("T")

@@ -19,7 +19,7 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.quantity import parse_quantity, quantity_text
 from streamlog.model.settings.setting import ChoiceSetting, IntegerSetting, Setting
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
-from streamlog.server.settings import replication_settings, store_settings
+from streamlog.node.settings import replication_settings, store_settings
 
 _SAMPLES: Final = {
     "bind": "[::1]:9092",

@@ -1,7 +1,7 @@
 """A cluster of nodes that run the real node code on simulated ports.
 
 A node's life is a process: a loop, a network, a clock, a disk as the last life left it, and what
-`streamlog.server.node.build_node` builds on them: the composition root of `streamlog server`.
+`streamlog.node.node.build_node` builds on them: the composition root of `streamlog server`.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from streamlog.access.ports import AccessPorts
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.member import Member
-from streamlog.server.metrics.counters import NodeCounters
+from streamlog.node.member import Member
+from streamlog.node.metrics.counters import NodeCounters
 from streamlog.storage.identity import IdentityRefused
 
 PORT: Final = 9092
@@ -45,7 +45,7 @@ CLOCK_OFFSET_SECONDS_MAX: Final = 10_000.0
 
 
 class NodeLike(Protocol):
-    """What the simulator needs of `streamlog.server.node.Node`."""
+    """What the simulator needs of `streamlog.node.node.Node`."""
 
     async def start(self) -> None:
         """Recover, listen, take part."""

@@ -395,7 +395,7 @@ def simulate(
 ) -> Outcome:
     """Run a seed and check it. In a process that ends afterwards its world is left as it is: taking
     that apart costs a tenth of the time."""
-    from streamlog.server.node import build_node  # the root that `streamlog server` has
+    from streamlog.node.node import build_node  # the root that `streamlog server` has
 
     outcome = Outcome(seed, options if options is not None else draw_options(seed))
     began = time.process_time()

@@ -28,7 +28,7 @@ EXEMPT = {
     "streamlog/cluster/cluster.py:_spawn": ENDS_THE_NODE,
     "streamlog/protocols/native/records/gateway.py:__init__": ENDS_THE_NODE,
     "streamlog/host/defects.py:defects_reported_to": ENDS_THE_NODE,
-    "streamlog/server/node.py:_start_task": ENDS_THE_NODE,
+    "streamlog/node/node.py:_start_task": ENDS_THE_NODE,
     "streamlog/storage/store.py:spawn": ENDS_THE_NODE,
     "streamlog/access/stream_throttle.py:_take_reporting": ONE_CALL,
     "streamlog/serving/duplex.py:run_duplex": ONE_CALL,

@@ -28,7 +28,7 @@ from streamlog.model.errors import Reason
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.topic import TOPIC_SETTINGS
-from streamlog.server.metrics.catalog import SECTIONS
+from streamlog.node.metrics.catalog import SECTIONS
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"

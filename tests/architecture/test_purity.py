@@ -41,7 +41,7 @@ NODE_PACKAGES = (
     "streamlog/groups",
     "streamlog/protocols/kafka",
     "streamlog/queues",
-    "streamlog/server",
+    "streamlog/node",
 )
 """What the simulator runs: asyncio is allowed, the world is not."""
 

@@ -30,7 +30,7 @@ from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import FORMER_KEYS, IntegerSetting
 from streamlog.model.settings.topic import TOPIC_SETTINGS
-from streamlog.server.metrics.catalog import SECTIONS
+from streamlog.node.metrics.catalog import SECTIONS
 
 SETTINGS = {"node": NODE_SETTINGS, "topic": TOPIC_SETTINGS, "queue": QUEUE_SETTINGS}
 LOG_EVENTS = Path(streamlog.client.__file__).parents[2] / "docs" / "reference" / "log-events.md"

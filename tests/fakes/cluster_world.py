@@ -22,7 +22,7 @@ from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.settings import replication_settings, store_settings
+from streamlog.node.settings import replication_settings, store_settings
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.identity import format_directory, load_identity
 from streamlog.storage.store import NodeStore

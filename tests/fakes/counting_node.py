@@ -17,7 +17,7 @@ from replication.group import ReplicatedGroup
 from replication.ports import Call, Listener, Ports, Service
 from replication.types import GroupId, NodeId
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.metrics.counters import NodeCounters
+from streamlog.node.metrics.counters import NodeCounters
 
 
 class CountingNode:

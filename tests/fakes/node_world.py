@@ -17,8 +17,8 @@ from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.member import Member
-from streamlog.server.node import Node, build_node
+from streamlog.node.member import Member
+from streamlog.node.node import Node, build_node
 
 T = TypeVar("T")
 PATIENCE_S = 120.0

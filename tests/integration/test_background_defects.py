@@ -50,7 +50,7 @@ def test_a_defect_in_the_background_ends_the_node_with_its_traceback(tmp_path, p
 
 def test_a_failed_node_ends_even_if_its_stop_hangs(tmp_path):
     hanging_stop = """
-from streamlog.server.node import Node; Node.stop = hanging
+from streamlog.node.node import Node; Node.stop = hanging
 from streamlog.cli.node import server; server.STOP_AFTER_FAILURE_S = 0.1"""
     with nodes(tmp_path, 1) as (node,):
         assert start_with(node, DEFECTS["certificates"] + hanging_stop).wait(WAIT_SECONDS) == 1

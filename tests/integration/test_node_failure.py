@@ -19,7 +19,7 @@ from streamlog.host.disk import RealDisk
 from streamlog.host.network import NodeNetwork
 from streamlog.host.syscalls import FileCalls, PortableCalls, platform_calls
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.node import build_node
+from streamlog.node.node import build_node
 from streamlog.v1 import admin_service_pb2 as admin
 
 pytestmark = pytest.mark.long

@@ -26,9 +26,9 @@ from streamlog.host.disk import RealDisk
 from streamlog.host.network import NodeNetwork
 from streamlog.host.syscalls import FileCalls, PortableCalls, platform_calls
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.metrics.catalog import METRICS
-from streamlog.server.node import build_node
-from streamlog.server.operations import Operations
+from streamlog.node.metrics.catalog import METRICS
+from streamlog.node.node import build_node
+from streamlog.node.operations import Operations
 from streamlog.v1 import admin_service_pb2 as admin
 from tests.fakes.node_processes import WAIT_SECONDS, NodeProcess, until
 

@@ -298,7 +298,7 @@ def test_every_module_finds_what_it_imports(server: Path) -> None:
     code = """
 import importlib, pkgutil
 import consumer_groups, replication
-import streamlog.server.node
+import streamlog.node.node
 for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
     try:
         importlib.import_module(module.name)

@@ -316,7 +316,7 @@ async def serves(network: Network | Connector, address: str, timeout_ms: float) 
 
     from replication.ports import CallFailed
     from streamlog.client.transport import TransportError
-    from streamlog.server.health import SERVICE_NAME
+    from streamlog.node.health import SERVICE_NAME
 
     channel = network.connect(address)
     try:

@@ -36,9 +36,9 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import missing_to_be_closed
-from streamlog.server.connection_watch import ConnectionWatch
-from streamlog.server.node import Node, build_node
-from streamlog.server.operations import Operations, is_ready
+from streamlog.node.connection_watch import ConnectionWatch
+from streamlog.node.node import Node, build_node
+from streamlog.node.operations import Operations, is_ready
 from streamlog.storage.identity import IdentityRefused
 
 if TYPE_CHECKING:

@@ -343,7 +343,7 @@ def test_the_help_is_quick_to_load() -> None:
             typers = {*sys.modules}  # old versions load rich
             from streamlog.cli.main import build
             build()
-            heavy = {"grpc", "uvloop", "rich", "streamlog.server.node"}
+            heavy = {"grpc", "uvloop", "rich", "streamlog.node.node"}
             print(sorted(heavy & (sys.modules.keys() - typers)))
             """,
         ],

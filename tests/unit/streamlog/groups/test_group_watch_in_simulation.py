@@ -14,8 +14,8 @@ from jepsen_like.sim.ports.clock import SimClock
 from streamlog.client import Producer
 from streamlog.groups import survey as survey_module
 from streamlog.groups.survey import take_group_survey
-from streamlog.server.node import Node
-from streamlog.server.operations import Operations
+from streamlog.node.node import Node
+from streamlog.node.operations import Operations
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
 from tests.fakes.group_world import GROUP, GroupWorld, new_group_world

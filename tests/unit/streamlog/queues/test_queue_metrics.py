@@ -1,7 +1,7 @@
 """What is told of queues that nobody describes."""
 
-from streamlog.server.metrics.samples import Samples
-from streamlog.server.metrics.sources import _sample_queues
+from streamlog.node.metrics.samples import Samples
+from streamlog.node.metrics.sources import _sample_queues
 
 
 def scrape(world):
@@ -24,7 +24,7 @@ def test_a_full_queue_goes_on_counting_what_is_unread(world):
 
 
 def test_the_fullest_queues_have_series(world, monkeypatch):
-    monkeypatch.setattr("streamlog.server.metrics.sources.QUEUES_SHOWN", 1)
+    monkeypatch.setattr("streamlog.node.metrics.sources.QUEUES_SHOWN", 1)
     world.create("a", max_open=1)
     world.create()
     world.send(*[b"a"] * 15)

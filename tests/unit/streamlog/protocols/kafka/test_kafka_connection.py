@@ -12,6 +12,7 @@ from streamlog.access.ports import Claims, KeysUnavailable
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Quota, User
 from streamlog.model.settings.address import KAFKA_TLS
+from streamlog.node.calls import CallGate
 from streamlog.protocols.kafka import connection, service
 from streamlog.protocols.kafka.api import Api, CloseConnection
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
@@ -32,7 +33,6 @@ from streamlog.protocols.kafka.messages.produce import (
 )
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
 from streamlog.protocols.kafka.messages.sasl_handshake import SaslHandshakeRequest
-from streamlog.server.calls import CallGate
 from streamlog.v1.admin_service_pb2 import CreateTopicRequest, CreateTopicResponse
 from tests.fakes.closed_world import PASSWORD, salted
 from tests.fakes.kafka_world import ClosedKafkaWorld, KafkaWorld

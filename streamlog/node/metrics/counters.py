@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from streamlog.model.histogram import Histogram
+from streamlog.node.calls import CallCounters
+from streamlog.node.metrics.measured_disk import DiskCounters
 from streamlog.partitions.counters import BrokerCounters
-from streamlog.server.calls import CallCounters
-from streamlog.server.metrics.measured_disk import DiskCounters
 
 
 class NodeCounters:

@@ -10,9 +10,9 @@ import pytest
 
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
-from streamlog.server.member import Member
-from streamlog.server.metrics.survey import Survey
-from streamlog.server.readiness import Phase, Readiness, judge
+from streamlog.node.member import Member
+from streamlog.node.metrics.survey import Survey
+from streamlog.node.readiness import Phase, Readiness, judge
 
 NODE = NodeId(1)
 

@@ -14,8 +14,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from streamlog.host.network import NodeNetwork
-from streamlog.server.health import Health
-from streamlog.server.reflection import Reflection
+from streamlog.node.health import Health
+from streamlog.node.reflection import Reflection
 from streamlog.v1 import admin_service_pb2, log_service_pb2
 
 SERVICES = ("streamlog.v1.LogService", "streamlog.v1.AdminService")

@@ -1,6 +1,6 @@
 """Renders `docs/reference/metrics.md` from the catalog.
 
-python -m streamlog.server.metrics.documentation > docs/reference/metrics.md
+python -m streamlog.node.metrics.documentation > docs/reference/metrics.md
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ import sys
 from prometheus_client import ProcessCollector
 from prometheus_client.registry import Collector
 
-from streamlog.server.metrics.catalog import SECTIONS, MetricInfo
+from streamlog.node.metrics.catalog import SECTIONS, MetricInfo
 
 _HEAD = """# Metrics
 
-Generated from `streamlog/server/metrics/catalog.py`; a test fails when it is stale.
+Generated from `streamlog/node/metrics/catalog.py`; a test fails when it is stale.
 
 A node with the setting `operations.bind` answers `GET /metrics` in Prometheus' text form, next to
 `/healthz` and `/readyz` ([operations.md](../operators/operations.md)). Counters begin at zero with the process.

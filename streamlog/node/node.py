@@ -45,16 +45,16 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import CLIENTS, ListenerConfig
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
-from streamlog.server.calls import CallGate
-from streamlog.server.health import SERVICE_NAME as HEALTH_SERVICE
-from streamlog.server.health import Health
-from streamlog.server.identity_keeper import IdentityKeeper
-from streamlog.server.member import Member
-from streamlog.server.metrics.counters import NodeCounters
-from streamlog.server.metrics.measured_disk import MeasuredDisk
-from streamlog.server.readiness import Phase
-from streamlog.server.reflection import Reflection
-from streamlog.server.settings import replication_settings, store_settings
+from streamlog.node.calls import CallGate
+from streamlog.node.health import SERVICE_NAME as HEALTH_SERVICE
+from streamlog.node.health import Health
+from streamlog.node.identity_keeper import IdentityKeeper
+from streamlog.node.member import Member
+from streamlog.node.metrics.counters import NodeCounters
+from streamlog.node.metrics.measured_disk import MeasuredDisk
+from streamlog.node.readiness import Phase
+from streamlog.node.reflection import Reflection
+from streamlog.node.settings import replication_settings, store_settings
 from streamlog.storage.disk_space import DiskSpace, PatientDisk
 from streamlog.storage.identity import PATH as IDENTITY_PATH
 from streamlog.storage.identity import (

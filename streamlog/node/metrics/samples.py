@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from replication.errors import invariant
 from streamlog.model.histogram import Histogram
-from streamlog.server.metrics.catalog import METRICS, Kind
+from streamlog.node.metrics.catalog import METRICS, Kind
 
 _MS = 1_000.0
 

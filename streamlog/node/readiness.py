@@ -18,8 +18,8 @@ from replication.multiraft.group import Group
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
 from streamlog.cluster.membership_steps import LAG_MAX
-from streamlog.server.member import Member
-from streamlog.server.metrics.survey import Survey, lag_of, worst
+from streamlog.node.member import Member
+from streamlog.node.metrics.survey import Survey, lag_of, worst
 
 
 class Phase(Enum):

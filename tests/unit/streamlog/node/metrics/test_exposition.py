@@ -8,9 +8,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from replication.errors import InvariantViolation
 from streamlog.model.histogram import Histogram
-from streamlog.server.metrics.catalog import METRICS, Kind
-from streamlog.server.metrics.exposition import help_text, render
-from streamlog.server.metrics.samples import Samples
+from streamlog.node.metrics.catalog import METRICS, Kind
+from streamlog.node.metrics.exposition import help_text, render
+from streamlog.node.metrics.samples import Samples
 
 
 def test_what_is_sampled_is_read_back() -> None:

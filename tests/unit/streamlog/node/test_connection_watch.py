@@ -3,8 +3,8 @@
 import logging
 
 from streamlog.cluster.problems import NodeProblems, Problem
-from streamlog.server.connection_watch import ConnectionWatch
-from streamlog.server.metrics.counters import NodeCounters
+from streamlog.node.connection_watch import ConnectionWatch
+from streamlog.node.metrics.counters import NodeCounters
 
 
 def test_each_step_is_told_once(caplog):

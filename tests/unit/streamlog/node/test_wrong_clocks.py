@@ -17,8 +17,8 @@ from replication.raft.effects import Role
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
-from streamlog.server.node import Node
-from streamlog.server.operations import Operations
+from streamlog.node.node import Node
+from streamlog.node.operations import Operations
 from tests.fakes.node_world import NodeWorld
 
 DAY_MS = 86_400_000

@@ -14,7 +14,7 @@ from jepsen_like.sim.ports.disk import DiskOperation, SimDisk
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import StorageFailed
 from replication.types import DirectoryId, NodeId
-from streamlog.server.identity_keeper import IdentityKeeper
+from streamlog.node.identity_keeper import IdentityKeeper
 from streamlog.storage.identity import (
     PATH,
     IdentityRefused,
@@ -59,7 +59,7 @@ def test_a_running_node_writes_its_identity_anew(
     node = world.node(1)
     before = node.disk.content(PATH)
     damage(node.disk)
-    with caplog.at_level("WARNING", "streamlog.server.identity_keeper"):
+    with caplog.at_level("WARNING", "streamlog.node.identity_keeper"):
         world.run(2 * SCRUB_MS / 1_000)
     assert PATH in node.disk.files()
     assert node.disk.content(PATH) == before

@@ -27,7 +27,7 @@ from replication.ports import (
 )
 from streamlog.cluster.calls import reason_of
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.server.request_fields import UNCOUNTED_BYTES_MAX, check_fields
+from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_fields
 from streamlog.serving.error_mapping import to_call_failed
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10

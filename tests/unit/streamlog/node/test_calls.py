@@ -7,8 +7,8 @@ from google.protobuf import descriptor_pool
 
 from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed, Service
-from streamlog.server.calls import MESSAGE_SLACK_BYTES, CallCounters, CallGate
-from streamlog.server.node import PUBLIC_SERVICES
+from streamlog.node.calls import MESSAGE_SLACK_BYTES, CallCounters, CallGate
+from streamlog.node.node import PUBLIC_SERVICES
 from tests.fakes.calls import CALL
 from tests.fakes.node_world import NodeWorld
 

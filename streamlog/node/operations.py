@@ -26,11 +26,11 @@ from replication.transport.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.cluster.problems import Problem
 from streamlog.model.histogram import Histogram
-from streamlog.server.metrics.samples import Samples
-from streamlog.server.metrics.sources import sample_certificates, sample_counters, sample_member
-from streamlog.server.metrics.survey import Survey, take_survey
-from streamlog.server.node import Node
-from streamlog.server.readiness import Phase, Readiness, judge
+from streamlog.node.metrics.samples import Samples
+from streamlog.node.metrics.sources import sample_certificates, sample_counters, sample_member
+from streamlog.node.metrics.survey import Survey, take_survey
+from streamlog.node.node import Node
+from streamlog.node.readiness import Phase, Readiness, judge
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
@@ -111,7 +111,7 @@ class Operations:
 
     def _render(self, samples: Samples) -> bytes:
         """Prometheus' library is imported by the first scrape: it is much of a node's start."""
-        from streamlog.server.metrics.exposition import render
+        from streamlog.node.metrics.exposition import render
 
         return render(samples, self._collectors())
 

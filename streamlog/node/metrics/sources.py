@@ -18,14 +18,14 @@ from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import UNLIMITED
 from streamlog.model.version import VERSION
+from streamlog.node.calls import CallCounters
+from streamlog.node.member import Member
+from streamlog.node.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN
+from streamlog.node.metrics.counters import NodeCounters
+from streamlog.node.metrics.measured_disk import OPERATIONS
+from streamlog.node.metrics.samples import Samples
+from streamlog.node.metrics.survey import Survey, Use, worst
 from streamlog.partitions.counters import BrokerCounters
-from streamlog.server.calls import CallCounters
-from streamlog.server.member import Member
-from streamlog.server.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN
-from streamlog.server.metrics.counters import NodeCounters
-from streamlog.server.metrics.measured_disk import OPERATIONS
-from streamlog.server.metrics.samples import Samples
-from streamlog.server.metrics.survey import Survey, Use, worst
 
 
 def sample_counters(samples: Samples, counters: NodeCounters) -> None:

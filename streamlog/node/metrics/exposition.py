@@ -20,8 +20,8 @@ from prometheus_client.core import (
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from streamlog.server.metrics.catalog import METRICS, Kind, MetricInfo
-from streamlog.server.metrics.samples import Distribution, Labels, Samples, Sums, Value
+from streamlog.node.metrics.catalog import METRICS, Kind, MetricInfo
+from streamlog.node.metrics.samples import Distribution, Labels, Samples, Sums, Value
 
 
 class SampleCollector(Collector):

@@ -4,7 +4,7 @@ import pytest
 
 from streamlog.client import AuthenticationFailed, Security
 from streamlog.model.node_security import NodeSecurity
-from streamlog.server.operations import Operations
+from streamlog.node.operations import Operations
 from tests.fakes.client_world import ClientWorld
 
 

@@ -10,7 +10,7 @@ from jepsen_like.fuzz.closed_node import METHODS, request_of
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import Scheduler
 from replication.ports import ANONYMOUS, Call, CallFailed, Service
-from streamlog.server.calls import CallCounters, CallGate
+from streamlog.node.calls import CallCounters, CallGate
 
 
 async def through_the_gate(method: str, request: bytes) -> bytes:

@@ -11,8 +11,8 @@ from replication.multiraft.group import Group
 from replication.raft.effects import Role
 from replication.types import DirectoryId, Membership, NodeId, Replica, ReplicaId
 from streamlog.cluster.membership_steps import LAG_MAX
-from streamlog.server.metrics import survey as module
-from streamlog.server.metrics.survey import WORST_SHOWN, Survey, worst
+from streamlog.node.metrics import survey as module
+from streamlog.node.metrics.survey import WORST_SHOWN, Survey, worst
 
 KEY = (7, 2)
 LIVE = frozenset(NodeId(number) for number in (1, 2, 3))

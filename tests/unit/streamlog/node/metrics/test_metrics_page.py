@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.server.metrics.catalog import METRICS, SECTIONS, Kind, MetricInfo
-from streamlog.server.metrics.documentation import render
+from streamlog.node.metrics.catalog import METRICS, SECTIONS, Kind, MetricInfo
+from streamlog.node.metrics.documentation import render
 
 ROOT = Path(__file__).parents[5]
 PAGE = ROOT / "docs" / "reference" / "metrics.md"
-FILLING = ("server/metrics/sources.py", "server/operations.py")
+FILLING = ("node/metrics/sources.py", "node/operations.py")
 UNBOUNDED = {"client", "peer", "address", "producer", "member", "offset", "key"}
 
 

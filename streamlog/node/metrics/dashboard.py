@@ -9,8 +9,8 @@ import re
 from dataclasses import dataclass
 from typing import Any, Final
 
-from streamlog.server.metrics.alerts import JOBS
-from streamlog.server.metrics.catalog import METRICS
+from streamlog.node.metrics.alerts import JOBS
+from streamlog.node.metrics.catalog import METRICS
 
 COLUMNS: Final = 24
 """Of Grafana's grid."""

@@ -22,10 +22,10 @@ from streamlog.client.errors import NotReady
 from streamlog.client.produce.producer import Producer
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.operations import Operations as ClusterOperations
-from streamlog.server.metrics import survey
-from streamlog.server.metrics.catalog import METRICS
-from streamlog.server.node import Node
-from streamlog.server.operations import Answer, Operations
+from streamlog.node.metrics import survey
+from streamlog.node.metrics.catalog import METRICS
+from streamlog.node.node import Node
+from streamlog.node.operations import Answer, Operations
 from streamlog.storage.damage import DamagedRange
 from tests.fakes.node_world import NodeWorld
 

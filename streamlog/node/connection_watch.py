@@ -17,7 +17,7 @@ import logging
 from typing import Final
 
 from streamlog.cluster.problems import NodeProblems, Problem
-from streamlog.server.metrics.counters import NodeCounters
+from streamlog.node.metrics.counters import NodeCounters
 
 CALM: Final = 0.7
 HIGH: Final = 0.8

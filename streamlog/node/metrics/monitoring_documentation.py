@@ -1,6 +1,6 @@
 """Renders Prometheus' rules, Grafana's dashboard and `docs/reference/alerts.md`.
 
-python -m streamlog.server.metrics.monitoring_documentation PATH > PATH
+python -m streamlog.node.metrics.monitoring_documentation PATH > PATH
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ import json
 import re
 import sys
 
-from streamlog.server.metrics.alerts import ALERTS, Alert
-from streamlog.server.metrics.dashboard import dashboard
+from streamlog.node.metrics.alerts import ALERTS, Alert
+from streamlog.node.metrics.dashboard import dashboard
 
 _LABEL = re.compile(r"\{(\w+)\}")
 
 _HEAD = """# Alerts and dashboard
-Generated from `streamlog/server/metrics/alerts.py`; a test fails when it is stale. Each rule is tested by `promtool` with samples that fire and samples that do not.
+Generated from `streamlog/node/metrics/alerts.py`; a test fails when it is stale. Each rule is tested by `promtool` with samples that fire and samples that do not.
 
 ## Set up
 1. Give each node an [`operations.bind`](../operators/operations.md#health-over-http) that Prometheus reaches.

@@ -16,9 +16,9 @@ from replication.ports import Call, CallFailed, File, ServerStream, Service, Sta
 from streamlog.model import status_details
 from streamlog.model.errors import Reason
 from streamlog.model.histogram import Histogram
-from streamlog.server.calls import CallCounters, CallGate
-from streamlog.server.metrics.measured_disk import DiskCounters, MeasuredDisk
-from streamlog.server.operations import LAG_INTERVAL_MS, watch_loop
+from streamlog.node.calls import CallCounters, CallGate
+from streamlog.node.metrics.measured_disk import DiskCounters, MeasuredDisk
+from streamlog.node.operations import LAG_INTERVAL_MS, watch_loop
 from tests.fakes.calls import CALL
 
 

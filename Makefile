@@ -112,7 +112,7 @@ test-lowest: install  ## Tests with the oldest versions of other packages that p
 	$(BIN)/uv pip install --quiet --python $(VENV)/lowest --resolution lowest-direct --editable '.[server,postgres]' \
 	  $$($(BIN)/pip freeze | grep -E '^(pytest|hypothesis)')
 	$(VENV)/lowest/bin/python -m pytest -W ignore::DeprecationWarning -n $(JOBS) -rR --reruns $(RERUNS) \
-	  tests/unit/streamlog/cli tests/unit/streamlog/client/connections tests/unit/streamlog/host \
+	  tests/unit/streamlog/cli tests/unit/streamlog/client/connections tests/unit/streamlog/adapters \
 	  tests/unit/streamlog/node/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
 	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py \
 	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/node/metrics/test_alerts.py
@@ -122,7 +122,7 @@ test-newest: install  ## Some tests with Python 3.14 and the newest gRPC and pro
 	$(BIN)/uv pip install --quiet --python $(VENV)/newest --editable '.[server,console,sqs,arrow]' grpcio-tools \
 	  $$($(BIN)/pip freeze | grep -E '^(pytest|hypothesis|httpx|confluent)')
 	$(VENV)/newest/bin/python -m pytest -n $(JOBS) -rR --reruns $(RERUNS) -m "not long and not exhaustive" \
-	  tests/unit/streamlog/host tests/unit/streamlog/model tests/unit/streamlog/client/connections \
+	  tests/unit/streamlog/adapters tests/unit/streamlog/model tests/unit/streamlog/client/connections \
 	  tests/integration/test_background_defects.py tests/integration/test_provider_roles.py \
 	  tests/integration/test_one_node.py tests/integration/secure_client
 

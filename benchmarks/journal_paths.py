@@ -37,8 +37,8 @@ from replication.types import (
     Term,
     WriteSequence,
 )
-from streamlog.host.clock import RealClock
-from streamlog.host.disk import RealDisk
+from streamlog.adapters.clock import RealClock
+from streamlog.adapters.disk.disk import RealDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.identity import NodeIdentity

@@ -2,7 +2,7 @@
 
 A node that has lost one of its background tasks looks healthy but no longer does its job. Such
 exceptions are therefore passed to the event loop's exception handler, which also receives those of
-timer callbacks. A real node ends when that handler is called (`streamlog.host.defects`), and the
+timer callbacks. A real node ends when that handler is called (`streamlog.adapters.defects`), and the
 simulator fails the run. See docs/adr/0047-exceptions-in-background-work.md.
 """
 

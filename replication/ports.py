@@ -1,6 +1,6 @@
 """The four ports: everything that touches the world goes through one of them.
 
-Real ones live in `streamlog/host/` (asyncio, threads, gRPC); simulated ones in
+Real ones live in `streamlog/adapters/` (asyncio, threads, gRPC); simulated ones in
 `jepsen_like/sim/`. Node code may use asyncio's own primitives (futures, queues, `sleep`,
 `call_later`): the simulator's loop gives them virtual time. It never touches a thread, an
 executor, a socket, a wall clock or a random source except through these.

@@ -19,13 +19,13 @@ from replication.transport.identity import NodeIdentity
 from replication.types import DirectoryId, NodeId
 from replication.v1 import peer_service_mapping as mapping
 from replication.v1 import peer_service_pb2 as pb
-from streamlog.host import peer_frames
-from streamlog.host.peer_client import ClientConnection
-from streamlog.host.peer_frames import FrameType, frame_header
-from streamlog.host.peer_protocol import PeerConnection
-from streamlog.host.peer_server import NodeListener, ServerConnection
-from streamlog.host.peer_trust import PeerTrust
-from streamlog.host.tls import Certificates
+from streamlog.adapters.peers import frames as peer_frames
+from streamlog.adapters.peers.client import ClientConnection
+from streamlog.adapters.peers.frames import FrameType, frame_header
+from streamlog.adapters.peers.protocol import PeerConnection
+from streamlog.adapters.peers.server import NodeListener, ServerConnection
+from streamlog.adapters.peers.trust import PeerTrust
+from streamlog.adapters.tls.certificates import Certificates
 from streamlog.model.settings.node import NodeConfig
 
 _METHOD: Final = "/replication.v1.PeerService/Control"

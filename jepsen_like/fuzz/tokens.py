@@ -20,7 +20,7 @@ from jepsen_like.fuzz.mutations import mutate_bytes, mutate_text
 from jepsen_like.fuzz.runner import Check
 from replication.ports import StatusCode
 from streamlog.access.ports import Claims, TokenRefused
-from streamlog.host.jwt_keys import LEEWAY_MS, JwtVerifier, parse_keys
+from streamlog.adapters.identity.jwt_keys import LEEWAY_MS, JwtVerifier, parse_keys
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.serving.page_tokens import decode_token, encode_token

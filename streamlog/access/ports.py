@@ -1,4 +1,4 @@
-"""What access control needs of the world beyond the four ports; the real ones are in `streamlog/host`."""
+"""What access control needs of the world beyond the four ports; the real ones are in `streamlog/adapters`."""
 
 from __future__ import annotations
 

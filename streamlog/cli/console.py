@@ -85,7 +85,7 @@ def console(
     It shows health, topics, records, groups, queues and rights. The console has no login of its own:
     each visitor logs in as a user of the cluster, and the nodes decide what that user may do.
     """
-    from streamlog.host import process
+    from streamlog.adapters import process
 
     if lacking := lacking_extra(*EXTRA):
         raise CommandFailed(lacking)

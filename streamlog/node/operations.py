@@ -7,7 +7,7 @@
 | /readyz | 200 when the node has caught up and is not stopping, else 503: wait |
 
 The answer is taken on the event loop; a body that takes long to write is a function, for the
-thread that serves it. Whoever serves it (`streamlog.host.operations_server`) knows paths only from
+thread that serves it. Whoever serves it (`streamlog.adapters.http.operations_server`) knows paths only from
 here.
 """
 

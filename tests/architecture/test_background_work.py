@@ -1,7 +1,7 @@
 """No code of a node starts a task whose unexpected exception could go unnoticed.
 
 Background tasks are started with `replication.background.start_background` or a `TaskOwner`, which
-end the node on a defect. Timers and threads need no rule, because `streamlog.host.defects` catches
+end the node on a defect. Timers and threads need no rule, because `streamlog.adapters.defects` catches
 all of their exceptions, as long as no other code replaces its hooks.
 """
 
@@ -10,7 +10,7 @@ import ast
 from tests.architecture.test_purity import NODE_PACKAGES, ROOT, modules, name_of
 
 SOURCES = [
-    *modules((*NODE_PACKAGES, "streamlog/coordinators", "streamlog/host")),
+    *modules((*NODE_PACKAGES, "streamlog/coordinators", "streamlog/adapters")),
     *(ROOT / f"streamlog/cli/node/{name}.py" for name in ("logs", "process", "server")),
 ]
 STARTS_A_TASK = {"create_task", "ensure_future", "run_coroutine_threadsafe", "Task", "Tasks"}
@@ -27,7 +27,7 @@ EXEMPT = {
     "streamlog/cli/node/process.py:_run": ENDS_THE_NODE,
     "streamlog/cluster/cluster.py:_spawn": ENDS_THE_NODE,
     "streamlog/protocols/native/records/gateway.py:__init__": ENDS_THE_NODE,
-    "streamlog/host/defects.py:defects_reported_to": ENDS_THE_NODE,
+    "streamlog/adapters/defects.py:defects_reported_to": ENDS_THE_NODE,
     "streamlog/node/node.py:_start_task": ENDS_THE_NODE,
     "streamlog/storage/store.py:spawn": ENDS_THE_NODE,
     "streamlog/access/stream_throttle.py:_take_reporting": ONE_CALL,
@@ -35,12 +35,12 @@ EXEMPT = {
     "streamlog/protocols/native/fetch.py:_read_beside": ONE_CALL,
     "streamlog/serving/results.py:add": ONE_CALL,
     "streamlog/protocols/native/records/connector.py:__init__": ONE_CALL,
-    "streamlog/host/kafka_server.py:__init__": ONE_CALL,
-    "streamlog/host/kafka_server.py:serve": ONE_CALL,
-    "streamlog/host/operations_server.py:answer": ONE_CALL,
-    "streamlog/host/peer_acceptor.py:_accept": ONE_CALL,
-    "streamlog/host/peer_client.py:__init__": ONE_CALL,
-    "streamlog/host/peer_server.py:_take_preface": ONE_CALL,
+    "streamlog/adapters/tcp/kafka_server.py:__init__": ONE_CALL,
+    "streamlog/adapters/tcp/kafka_server.py:serve": ONE_CALL,
+    "streamlog/adapters/http/operations_server.py:answer": ONE_CALL,
+    "streamlog/adapters/tcp/acceptor.py:_accept": ONE_CALL,
+    "streamlog/adapters/peers/client.py:__init__": ONE_CALL,
+    "streamlog/adapters/peers/server.py:_take_preface": ONE_CALL,
     "streamlog/protocols/kafka/connection.py:__init__": ONE_CALL,
 }
 

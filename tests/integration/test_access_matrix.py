@@ -19,11 +19,11 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2
 
 from replication.ports import CallFailed, StatusCode
+from streamlog.adapters.network import NodeNetwork
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Security
 from streamlog.client.sync import Admin
 from streamlog.cluster.calls import reason_of
-from streamlog.host.network import NodeNetwork
 from streamlog.model.access.entries import User, new_api_key
 from streamlog.model.access.rules import RULES, Callers
 from streamlog.model.settings.node import NodeConfig

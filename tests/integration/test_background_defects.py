@@ -19,13 +19,13 @@ sys.argv = sys.argv[1:]
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 DEFECTS = {
-    "journal": "from streamlog.host.syscalls import LinuxCalls as C; C.write_durable = broken",
+    "journal": "from streamlog.adapters.disk.syscalls import LinuxCalls as C; C.write_durable = broken",
     "timer": """from replication.multiraft.liveness import Liveness as C
 def first(self, beat=C._beat): C._beat = broken; beat(self)
 C._beat = first""",
-    "thread": "from streamlog.host.audit_file import AuditFile as C; C._flush = broken",
+    "thread": "from streamlog.adapters.identity.audit_file import AuditFile as C; C._flush = broken",
     "owned task": "from streamlog.groups import groups; groups.run_rounds = broken_later",
-    "certificates": "from streamlog.host.tls import Certificates as C; C.reload = broken_later",
+    "certificates": "from streamlog.adapters.tls.certificates import Certificates as C; C.reload = broken_later",
 }
 
 

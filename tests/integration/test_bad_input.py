@@ -9,7 +9,7 @@ import grpc
 import pytest
 import zstandard
 
-from streamlog.host.grpc_options import MESSAGE_BYTES_MAX, MESSAGE_SLACK_BYTES
+from streamlog.adapters.grpc.options import MESSAGE_BYTES_MAX, MESSAGE_SLACK_BYTES
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import error_pb2
 from streamlog.v1 import log_service_pb2 as log

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from streamlog.adapters.network import NodeNetwork
 from streamlog.cli.node.local_cluster import LocalCluster, serves
 from streamlog.client import (
     Admin,
@@ -21,7 +22,6 @@ from streamlog.client import (
     TopicPartition,
     TopicUnknown,
 )
-from streamlog.host.network import NodeNetwork
 from tests.fakes.patience import PATIENT
 
 pytestmark = pytest.mark.long

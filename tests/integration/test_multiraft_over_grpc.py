@@ -17,9 +17,9 @@ from replication.types import (
     NodeId,
     ReplicaId,
 )
+from streamlog.adapters.clock import RealClock
+from streamlog.adapters.network import NodeNetwork
 from streamlog.cli.node.local_cluster import free_ports
-from streamlog.host.clock import RealClock
-from streamlog.host.network import NodeNetwork
 from streamlog.storage.entry_codec import BatchEntryCodec
 from tests.fakes.memory_store import MemoryDisk, MemoryStore
 from tests.fakes.multiraft_cluster import directory_of, replica

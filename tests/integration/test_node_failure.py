@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from replication.ports import CallFailed, Channel, Ports, StatusCode
+from streamlog.adapters.clock import RealClock
+from streamlog.adapters.disk.disk import RealDisk
+from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_calls
+from streamlog.adapters.network import NodeNetwork
 from streamlog.cli.node.local_cluster import free_ports, serves
 from streamlog.cli.node.process import NodeEnded, serve
-from streamlog.host.clock import RealClock
-from streamlog.host.disk import RealDisk
-from streamlog.host.network import NodeNetwork
-from streamlog.host.syscalls import FileCalls, PortableCalls, platform_calls
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.node import build_node
 from streamlog.v1 import admin_service_pb2 as admin
@@ -105,7 +105,7 @@ async def test_the_process_ends_with_the_reason(
 ) -> None:
     """`streamlog server` gives up when the disk fails, and says why."""
     calls = FailingCalls()
-    monkeypatch.setattr("streamlog.host.disk.platform_calls", lambda: calls)
+    monkeypatch.setattr("streamlog.adapters.disk.disk.platform_calls", lambda: calls)
     address = f"127.0.0.1:{free_ports(1)[0]}"
     serving = asyncio.ensure_future(serve(config(address), tmp_path / "data", asyncio.Event()))
     network = NodeNetwork()

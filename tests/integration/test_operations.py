@@ -19,12 +19,12 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from replication.ports import CallFailed, Ports
+from streamlog.adapters.clock import RealClock
+from streamlog.adapters.disk.disk import RealDisk
+from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_calls
+from streamlog.adapters.network import NodeNetwork
 from streamlog.cli.node.local_cluster import free_ports
 from streamlog.client import Consumer, Producer, TopicPartition
-from streamlog.host.clock import RealClock
-from streamlog.host.disk import RealDisk
-from streamlog.host.network import NodeNetwork
-from streamlog.host.syscalls import FileCalls, PortableCalls, platform_calls
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.catalog import METRICS
 from streamlog.node.node import build_node

@@ -66,11 +66,11 @@ def sqs(
 
 
 async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> None:
+    from streamlog.adapters.process import TooFewDescriptors, reserve_descriptors
     from streamlog.cli.web.server import serving
     from streamlog.client import Client, Security
     from streamlog.gateways.sqs.application import CONNECTIONS_MAX, Application
     from streamlog.gateways.sqs.keys import Keys
-    from streamlog.host.process import TooFewDescriptors, reserve_descriptors
 
     def connect(key: str | None) -> Client:
         connection = target.connection()

@@ -87,7 +87,7 @@ def register(application: typer.Typer) -> None:
 
 
 def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
-    from streamlog.host import process
+    from streamlog.adapters import process
 
     ports = range(port, port + nodes)
     cluster = LocalCluster(directory, nodes, ports, secure=secure, kafka=True, defaults=AS_IN_KAFKA)

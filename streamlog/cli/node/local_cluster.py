@@ -248,9 +248,9 @@ class LocalCluster:
     async def await_ready(self) -> None:
         """Wait until every started node serves. Raises CommandFailed when one ended or hangs."""
         # gRPC is imported only after processes were started: it and fork do not go together.
+        from streamlog.adapters.network import NodeNetwork
         from streamlog.client.connections.grpc_transport import GrpcConnector
         from streamlog.client.connections.tls import TlsFiles
-        from streamlog.host.network import NodeNetwork
 
         network = GrpcConnector(tls=TlsFiles(self.ca_file)) if self.secure else NodeNetwork()
         deadline = asyncio.get_running_loop().time() + START_TIMEOUT_S

@@ -22,7 +22,7 @@ from datetime import UTC, datetime
 from logging.handlers import QueueHandler, QueueListener
 from typing import Any, Final
 
-from streamlog.host.grpc_log import handshake_failures_logged
+from streamlog.adapters.grpc.handshake_log import handshake_failures_logged
 from streamlog.model.redaction import REDACTED, redact_urls
 
 EVENTS_WAITING_MAX = 10_000

@@ -10,7 +10,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from streamlog.host.secret_file import read_file, read_password_file, read_secret_file, unusable
+from streamlog.adapters.secret_file import read_file, read_password_file, read_secret_file, unusable
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.security import CERTS_DIR_FILES

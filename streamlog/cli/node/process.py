@@ -15,23 +15,23 @@ from typing import TYPE_CHECKING, Any, Final
 from replication.background import start_background
 from replication.errors import DirectoryOutdated, ReplicationError
 from replication.ports import CallFailed, Clock, Ports
-from streamlog.cli.failure import CommandFailed
-from streamlog.host.access import access_ports
-from streamlog.host.clock import RealClock
-from streamlog.host.defects import BackgroundDefect, defects_reported_to
-from streamlog.host.disk import RealDisk
-from streamlog.host.grpc_options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
-from streamlog.host.network import NodeNetwork
-from streamlog.host.operations_server import OperationsServer
-from streamlog.host.process import (
+from streamlog.adapters.clock import RealClock
+from streamlog.adapters.defects import BackgroundDefect, defects_reported_to
+from streamlog.adapters.disk.disk import RealDisk
+from streamlog.adapters.grpc.options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
+from streamlog.adapters.http.operations_server import OperationsServer
+from streamlog.adapters.identity.access import access_ports
+from streamlog.adapters.network import NodeNetwork
+from streamlog.adapters.process import (
     on_reload_signal,
     open_connections,
     supervisor_listens,
     tell_supervisor,
 )
-from streamlog.host.secret_file import unusable
-from streamlog.host.tls import Certificates
-from streamlog.host.worker import ThreadWorker
+from streamlog.adapters.secret_file import unusable
+from streamlog.adapters.tls.certificates import Certificates
+from streamlog.adapters.worker import ThreadWorker
+from streamlog.cli.failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
 from streamlog.model.settings.node import NodeConfig

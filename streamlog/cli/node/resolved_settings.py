@@ -166,7 +166,9 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -
         except StreamlogError as error:
             found.append(_told(error, origins))
         else:
-            from streamlog.host.tls import certificate_problems  # Only this command needs `ssl`.
+            from streamlog.adapters.tls.certificates import (
+                certificate_problems,  # Only this command needs `ssl`.
+            )
 
             found += certificate_problems(config)
     return found

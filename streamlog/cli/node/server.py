@@ -102,7 +102,7 @@ def run_server(
     """
     config = read()
     # What is heavy is imported here, so that the help and a refusal of settings are quick.
-    from streamlog.host import process
+    from streamlog.adapters import process
 
     try:
         connections_max = process.reserve_descriptors(config.open_files, config.open_connections)

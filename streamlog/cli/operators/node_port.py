@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from streamlog.adapters.network import NodeNetwork
+from streamlog.adapters.tls.certificates import load_peer_tls
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.client.transport import Channel
-from streamlog.host.network import NodeNetwork
-from streamlog.host.tls import load_peer_tls
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.protocols.native.records.connector import RemoteChannel

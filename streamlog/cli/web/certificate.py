@@ -9,9 +9,9 @@ from pathlib import Path
 
 import typer
 
+from streamlog.adapters.process import on_reload_signal
+from streamlog.adapters.tls import certificates as tls
 from streamlog.cli.failure import EXIT_USAGE, CommandFailed
-from streamlog.host import tls
-from streamlog.host.process import on_reload_signal
 from streamlog.model.errors import StreamlogError
 
 

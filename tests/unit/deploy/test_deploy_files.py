@@ -17,6 +17,7 @@ import jsonschema
 import pytest
 import yaml
 
+from streamlog.adapters.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
 from streamlog.cli.failure import EXIT_USAGE
 from streamlog.cli.node.resolved_settings import (
     check_settings,
@@ -25,7 +26,6 @@ from streamlog.cli.node.resolved_settings import (
     unknown_variables,
 )
 from streamlog.cli.node.settings import flag_of
-from streamlog.host.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
 from streamlog.model.settings.address import host_of, port_of
 from streamlog.model.settings.node import NODE_SETTINGS
 from tests.fakes.containerfile import Stage, read_stages

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from streamlog.adapters.secret_file import read_password_file
+from streamlog.adapters.tls.certificates import Certificates
 from streamlog.cli import profiles
 from streamlog.cli.certs import directory
 from streamlog.cli.failure import CommandFailed
@@ -16,8 +18,6 @@ from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
 from streamlog.client.connections.tls import TlsFiles
 from streamlog.gateways.sqs.keys import read_keys
-from streamlog.host.secret_file import read_password_file
-from streamlog.host.tls import Certificates
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.small_files import password_warning

@@ -10,8 +10,8 @@ import pytest
 from google.protobuf.descriptor import Descriptor, FileDescriptor
 
 from contract import vectors
+from streamlog.adapters.grpc import options as grpc_options
 from streamlog.client.connections import grpc_transport
-from streamlog.host import grpc_options
 from streamlog.model import batch as batch_format
 from streamlog.model import record_set
 from streamlog.model.errors import Reason

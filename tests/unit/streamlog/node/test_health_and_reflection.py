@@ -13,7 +13,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from streamlog.host.network import NodeNetwork
+from streamlog.adapters.network import NodeNetwork
 from streamlog.node.health import Health
 from streamlog.node.reflection import Reflection
 from streamlog.v1 import admin_service_pb2, log_service_pb2

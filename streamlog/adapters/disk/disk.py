@@ -1,0 +1,200 @@
+"""The real disk: files under one root directory, blocking calls on threads of their own kind
+(`io_threads`).
+
+A path is relative to the root, uses "/", and can not leave the root.
+
+Too many open files are no failure of the disk: what needs a descriptor waits until there is one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import shutil
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from streamlog.adapters.disk.directory_lock import DirectoryLock
+from streamlog.adapters.disk.file import RealFile
+from streamlog.adapters.disk.io_threads import DiskThreads, Job
+from streamlog.adapters.disk.syscalls import FileCalls, platform_calls
+from streamlog.adapters.process import OUT_OF_DESCRIPTORS
+
+JOIN_TIMEOUT_SECONDS = 5.0
+LOCK_LOOK_SECONDS = 2.0
+DESCRIPTOR_PAUSE_SECONDS = 0.1
+"""Until an operation that found no free descriptor is tried again."""
+
+Result = TypeVar("Result")
+
+
+class RealDisk:
+    """`replication.ports.Disk` on a directory; used from one event loop, closed by its owner."""
+
+    def __init__(
+        self, root: Path, *, reserve_bytes: int = 0, calls: FileCalls | None = None
+    ) -> None:
+        """Nothing is touched yet.
+
+        Args:
+            root: the data directory; made, with its parents, when it is first needed.
+            reserve_bytes: space kept back from `free_bytes`, from 0; what the store keeps free
+                for votes and deletions is its own matter.
+            calls: the platform's calls; by default those of this platform.
+        """
+        self._root = root
+        self._reserve_bytes = reserve_bytes
+        self._calls = platform_calls() if calls is None else calls
+        self._threads: DiskThreads | None = None
+        self._lock: DirectoryLock | None = None
+        self.descriptor_waits = 0
+        """How often there was no free descriptor, since the start."""
+
+    async def open(
+        self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
+    ) -> RealFile:
+        flags = os.O_RDWR if writable else os.O_RDONLY
+        if create:
+            flags |= os.O_CREAT | os.O_EXCL
+        target = self._resolve(path)
+
+        async def attempt() -> int:
+            opening = self._submit(lambda: os.open(target, flags, 0o640))
+            try:
+                return await asyncio.shield(opening)
+            except asyncio.CancelledError:
+                opening.add_done_callback(_close_unwanted)
+                raise
+
+        descriptor = await self._with_descriptor(attempt)
+        return RealFile(path, descriptor, self._calls, self._started(), journal=journal)
+
+    async def list_directory(self, path: str) -> Sequence[str]:
+        target = self._resolve(path)
+
+        def work() -> list[str]:
+            try:
+                return sorted(entry.name for entry in target.iterdir())
+            except FileNotFoundError:
+                return []
+
+        return await self._run(work)
+
+    async def make_directory(self, path: str) -> None:
+        target = self._resolve(path)
+        await self._run(lambda: target.mkdir(parents=True, exist_ok=True))
+
+    async def rename(self, source: str, target: str) -> None:
+        old, new = self._resolve(source), self._resolve(target)
+        await self._run(lambda: old.replace(new))
+
+    async def remove(self, path: str) -> None:
+        target = self._resolve(path)
+        await self._run(target.unlink)
+
+    async def remove_tree(self, path: str) -> None:
+        target = self._resolve(path)
+
+        def work() -> None:
+            try:
+                shutil.rmtree(target)
+            except FileNotFoundError:
+                if target.exists():
+                    raise
+
+        await self._run(work)
+
+    async def sync_directory(self, path: str) -> None:
+        target = self._resolve(path)
+
+        def work() -> None:
+            descriptor = os.open(target, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                self._calls.sync_directory(descriptor)
+            finally:
+                os.close(descriptor)
+
+        await self._run(work)
+
+    async def free_bytes(self) -> int:
+        def work() -> int:
+            space = os.statvfs(self._root)
+            return max(0, space.f_bavail * space.f_frsize - self._reserve_bytes)
+
+        return await self._run(work)
+
+    async def lock(self) -> None:
+        if self._lock is None:
+            self._lock = await self._run(self._take_lock)
+
+    async def lost_lock(self) -> OSError:
+        """Returns, once the directory is not this process's any more, why."""
+        while True:
+            await asyncio.sleep(LOCK_LOOK_SECONDS)
+            if self._lock is not None:
+                try:
+                    await self._run(self._lock.renew)
+                except (BlockingIOError, FileNotFoundError) as error:
+                    return error
+
+    async def close(self) -> None:
+        """End the threads behind what was submitted, and give the lock back."""
+        threads, self._threads = self._threads, None
+        if threads is not None:
+            for group in threads.all():
+                group.stop()
+
+            def join() -> None:
+                for group in threads.all():
+                    group.join(JOIN_TIMEOUT_SECONDS)
+
+            await asyncio.to_thread(join)
+        lock, self._lock = self._lock, None
+        if lock is not None:
+            lock.release()
+
+    def _take_lock(self) -> DirectoryLock:
+        self._root.mkdir(parents=True, exist_ok=True)
+        return DirectoryLock(self._root)
+
+    def _resolve(self, path: str) -> Path:
+        if path.startswith("/") or ".." in path.split("/"):
+            raise OSError(errno.EINVAL, "the path leaves the data directory", path)
+        return self._root / path
+
+    def _started(self) -> DiskThreads:
+        if self._threads is None:
+            self._threads = DiskThreads.started(asyncio.get_running_loop())
+        return self._threads
+
+    def _submit(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
+        future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+        self._started().housekeeping.submit(Job(work, future, _nothing))
+        return future
+
+    async def _run(self, work: Callable[[], Result]) -> Result:
+        return await self._with_descriptor(lambda: self._submit(work))
+
+    async def _with_descriptor(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
+        """Its result, once there is a descriptor for it. Nothing waits on a thread: files are closed
+        there."""
+        while True:
+            try:
+                return await attempt()
+            except OSError as error:
+                if error.errno not in OUT_OF_DESCRIPTORS:
+                    raise
+            self.descriptor_waits += 1
+            await asyncio.sleep(DESCRIPTOR_PAUSE_SECONDS)
+
+
+def _nothing() -> None:
+    """Directory operations have nobody waiting behind them."""
+
+
+def _close_unwanted(opened: asyncio.Future[int]) -> None:
+    """The caller of an open gave up while a thread carried it out."""
+    if not opened.cancelled() and opened.exception() is None:
+        os.close(opened.result())

@@ -1,0 +1,1 @@
+"""The gRPC server that clients connect to, and its limits on connections."""

@@ -1,0 +1,249 @@
+"""Closes the connections of a listener that are over a limit.
+
+A connection is *authenticated* from its first call with valid credentials on, and *anonymous* until then.
+Where nobody must log in, only the last row holds.
+
+| limit | closed |
+|---|---|
+| anonymous connections hold ANONYMOUS_BYTES_MAX together | the largest of the address with most |
+| one had no successful call for ANONYMOUS_IDLE_S | that one |
+| they are more than half of what the listener may have | the oldest of the address with most |
+| a user has more than its share of what the listener may have | that user's newest |
+| connections per address | its anonymous ones, then its newest |
+
+The last three spare a connection for the time of a handshake, so probes and `PeerEndpoint` get through.
+
+grpcio can neither refuse a connection by its address nor limit a message by its method, and it gathers a
+message before Python sees any of it. So limits are restored after the fact, at a sweep of the sockets,
+and are exceeded by what arrives until then. Sweeps are SWEEP_S apart. While anonymous callers are active
+they come as often as ACTIVE_SHARE allows, down to POLL_S, and at once when the process has grown by
+GROWTH_BYTES. Growth alone would not do: memory that was freed is filled again unseen.
+
+The calls under way are divided among the users, too (`streamlog.model.shares`). A call beyond its user's
+share is refused before its request is read.
+
+Rejected: a proxy in front of gRPC, through which every byte of every client would pass in Python.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import mmap
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from streamlog.adapters.grpc.accepted_sockets import (
+    AcceptedSocket,
+    AcceptedSockets,
+    Peer,
+    in_slices,
+    peer_of,
+)
+from streamlog.adapters.grpc.options import CALLS_MAX
+from streamlog.cluster.calls import to_call_failed
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.log_limit import LogLimit
+from streamlog.model.shares import Shares, ceiling, limit_within
+
+ANONYMOUS_BYTES_MAX: Final = 16 << 20
+CALL_BYTES: Final = 16 << 10
+"""What an open call counts as; so anonymous callers keep a tenth of a listener's calls at most."""
+CALLS_WITH_LOGINS_MAX: Final = ceiling(CALLS_MAX) + ANONYMOUS_BYTES_MAX // CALL_BYTES
+"""The calls that a listener must have room for: those of users, and those of anonymous callers."""
+ANONYMOUS_IDLE_S: Final = 60.0
+SWEEP_S: Final = (1.0, 10.0)
+"""Least and longest pause; in between, sweeps take a hundredth of the time."""
+ACTIVE_SHARE: Final = 0.05
+"""Of the loop's time."""
+POLL_S: Final = 0.01
+GROWTH_BYTES: Final = 8 << 20
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Caller:
+    """What the calls of one connection showed."""
+
+    authenticated: bool = False
+    anonymous_calls: int = 0
+    """That are open."""
+    called_s: float = 0.0
+    succeeded_s: float = 0.0
+    user: str = ""
+    """Who made the first call with valid credentials."""
+
+
+class ConnectionLimits:
+    """Of one listener."""
+
+    def __init__(
+        self,
+        listener: str,
+        *,
+        logins: bool,
+        connections_max: int,
+        per_address: int,
+        spared_ms: float,
+    ) -> None:
+        """`logins`: callers must log in. `per_address`: 0 for no limit."""
+        self._listener, self._logins = listener, logins
+        self._anonymous_max, self._per_address = connections_max // 2, per_address
+        self._user_connections_limit = limit_within(connections_max)
+        self._user_calls = Shares(CALLS_MAX)
+        self._spared_s = spared_ms / 1_000
+        self._callers: dict[Peer, Caller] = {}
+        self._anonymous_calls = 0
+        self._active = asyncio.Event()
+        self._log_limit = LogLimit(time.monotonic)
+
+    def caller(self, peer: str) -> Caller:
+        """Of a call that begins; `peer` as gRPC names it."""
+        if (caller := self._callers.get(key := peer_of(peer))) is None:
+            caller = self._callers[key] = Caller()
+        caller.called_s = time.monotonic()
+        return caller
+
+    @contextmanager
+    def anonymous_call(self, caller: Caller) -> Iterator[None]:
+        """Around a call, for as long as it is not known who makes it."""
+        caller.anonymous_calls += 1
+        self._anonymous_calls += 1
+        self._active.set()
+        try:
+            yield
+            caller.succeeded_s = time.monotonic()
+        finally:
+            caller.anonymous_calls -= 1
+            self._anonymous_calls -= 1
+
+    def user_call(self, user: str) -> AbstractContextManager[None]:
+        """Return a context that counts a call of this user. Raises CallFailed if it has no room."""
+        calls = self._user_calls
+        if not calls.fits(user):
+            why = f"{calls.used:,} calls are under way at this listener{calls.explain(user)}"
+            raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
+        return calls.holding(user)
+
+    async def enforce(self, sockets: AcceptedSockets) -> None:
+        """Until it is cancelled; returns at once where there is no limit."""
+        least_s, longest_s = SWEEP_S
+        while self._logins or self._per_address:
+            began_s, used_s = time.monotonic(), time.thread_time()
+            try:
+                await self._sweep(await sockets.find(), began_s)
+                cost_s = time.thread_time() - used_s
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(longest_s, max(least_s, 100 * cost_s))):
+                        await self._urgent(began_s + cost_s / ACTIVE_SHARE)
+            except OSError as error:
+                if self._log_limit.allows("", reason := str(error)):
+                    _LOG.error("connection_limits_failed", extra={"reason": reason})
+                await asyncio.sleep(least_s)
+
+    async def _urgent(self, affordable_s: float) -> None:
+        """Returns when anonymous callers are active, and that time has come or memory grows."""
+        allowed_bytes = self._memory_bytes() + GROWTH_BYTES
+        while True:
+            if not self._anonymous_calls:
+                await self._active.wait()
+            self._active.clear()
+            await asyncio.sleep(POLL_S)
+            if time.monotonic() >= affordable_s or self._memory_bytes() > allowed_bytes:
+                return
+
+    def _memory_bytes(self) -> int:
+        resident_pages = int(Path("/proc/self/statm").read_bytes().split()[1])
+        return resident_pages * mmap.PAGESIZE + self._anonymous_calls * CALL_BYTES
+
+    async def _sweep(self, sockets: list[AcceptedSocket], began_s: float) -> None:
+        peers = {each.peer for each in sockets}
+        # Who called while the sockets were looked for may have been missed.
+        self._callers = {
+            peer: caller
+            for peer, caller in self._callers.items()
+            if peer in peers or caller.called_s >= began_s
+        }
+        silent = Caller(authenticated=not self._logins)
+        left = {each: self._callers.get(each.peer, silent) for each in sockets}
+
+        async def close(over: Iterable[AcceptedSocket], reason: str) -> None:
+            async for each in in_slices(list(over)):
+                del left[each]
+                each.shut_down()
+                if self._log_limit.allows(host := each.peer[0], reason):
+                    _LOG.warning(
+                        "connection_closed",
+                        extra={"listener": self._listener, "peer": host, "reason": reason},
+                    )
+
+        too_large = _heaviest(await _held_bytes(left), ANONYMOUS_BYTES_MAX)
+        await close(too_large, "too many bytes or calls before a login")
+        await close(_idle(left, began_s - ANONYMOUS_IDLE_S), "no login in time")
+        left = {each: left[each] for each in left if each.found_s <= began_s - self._spared_s}
+        anonymous = {each: 1 for each, caller in left.items() if not caller.authenticated}
+        await close(_heaviest(anonymous, self._anonymous_max), "too many without a login")
+        over_share = _over_share(left, self._user_connections_limit)
+        await close(over_share, "its user has used up its share of open.connections")
+        if self._per_address:
+            await close(_surplus(left, self._per_address), "over open.connections.per.address")
+
+
+async def _held_bytes(callers: Mapping[AcceptedSocket, Caller]) -> dict[AcceptedSocket, int]:
+    """What each anonymous connection may have in memory: all since it last had no call open."""
+    held: dict[AcceptedSocket, int] = {}
+    async for each, caller in in_slices(callers.items()):
+        if not caller.authenticated and (received := each.received_bytes()):
+            held[each] = received - each.released_bytes + caller.anonymous_calls * CALL_BYTES
+            if not caller.anonymous_calls:
+                each.released_bytes = received
+    return held
+
+
+def _idle(callers: Mapping[AcceptedSocket, Caller], since_s: float) -> Iterator[AcceptedSocket]:
+    for each, caller in callers.items():
+        if not caller.authenticated and max(each.found_s, caller.succeeded_s) < since_s:
+            yield each
+
+
+def _surplus(
+    callers: Mapping[AcceptedSocket, Caller], per_address: int
+) -> Iterator[AcceptedSocket]:
+    counts: Counter[str] = Counter()
+    for each in sorted(callers, key=lambda each: not callers[each].authenticated):
+        counts[each.peer[0]] += 1
+        if counts[each.peer[0]] > per_address:
+            yield each
+
+
+def _over_share(callers: Mapping[AcceptedSocket, Caller], limit: int) -> Iterator[AcceptedSocket]:
+    """Yield the connections for which their user had no room when they came."""
+    if len(callers) <= limit:
+        return
+    shares = Shares(limit)
+    for each in sorted(callers, key=lambda each: each.found_s):
+        if not (user := callers[each].user):
+            continue
+        if shares.fits(user):
+            shares.take(user)
+        else:
+            yield each
+
+
+def _heaviest(weights: Mapping[AcceptedSocket, int], limit: int) -> Iterator[AcceptedSocket]:
+    """Those without which the sum is within the limit: by the weight of their address, then their own."""
+    addresses: Counter[str] = Counter()
+    for each, weight in weights.items():
+        addresses[each.peer[0]] += weight
+    excess = addresses.total() - limit
+    for each in sorted(weights, key=lambda each: (-addresses[each.peer[0]], -weights[each])):
+        if excess <= 0:
+            return
+        excess -= weights[each]
+        yield each

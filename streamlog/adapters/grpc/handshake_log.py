@@ -1,0 +1,202 @@
+"""Brings the handshakes that fail at gRPC's listeners into the node's log.
+
+gRPC's core tells of them only on standard error, at its level INFO, without the peer, and a line each
+time. So descriptor 2 becomes a pipe that a thread reads, and `sys.stderr` leads to where that led.
+Other lines can hold a client's text, so they are not passed on as they are: those of gRPC are dropped, as
+they are without this, and of the rest the log gets one now and then.
+
+Of a client that speaks another protocol, such as TLS at a clear-text listener, gRPC tells only in a trace
+of every frame. Such a client is known here by a connection that no call follows. Kafka's clients are
+recognized by `stray_kafka_clients`, which learns here when to look for them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import logging
+import os
+import re
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, redirect_stderr, suppress
+from functools import partial
+from typing import Final
+from urllib.parse import unquote
+
+from streamlog.adapters.grpc.accepted_sockets import peer_of
+from streamlog.model.log_limit import LogLimit
+
+VERBOSITY: Final = "GRPC_VERBOSITY"
+STANDARD_ERROR: Final = 2
+LINE_CHARACTERS_MAX: Final = 1 << 16
+STOP_TIMEOUT_S: Final = 1.0
+FIRST_CALL_S: Final = 2.0
+_OF_GRPC = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
+_TRACE: Final = "=== Source Location Trace: ==="
+_SOURCE_LOCATION = re.compile(r"\S+:\d+$")
+_HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
+_ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
+"""Only the trace tells of it: gRPC's clients hang up without an alert when they distrust a CA."""
+_ACCEPTED = re.compile(
+    r"error=OK .*auth_context=.*local_address=[^,]+:(\d+), .*peer_address=([^,]+), .*server_credentials="
+)
+_CONNECTED = re.compile(r"adding handshaker .* at index 0")
+_MEANINGS: Final = {
+    "WRONG_VERSION_NUMBER": "the other side speaks clear text",
+    "HTTP_REQUEST": "the other side speaks clear text",
+    "BAD_PACKET_LENGTH": "the client broke off; it may not trust the CA of tls.cert.file",
+}
+
+_LOG = logging.getLogger(__name__)
+
+
+class FirstCalls:
+    """Finds connections without a call. Peers are named as gRPC does. Three threads use it."""
+
+    def __init__(self) -> None:
+        self._accepted: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
+        # One period more on each side: a call can be here before the line about its connection.
+        self._called: deque[set[str]] = deque(maxlen=4)
+
+    def accepted(self, peer: str, port: int) -> None:
+        """The handshake is done; HTTP/2 must follow."""
+        self._accepted[-1][peer] = port
+
+    def called(self, peer: str) -> None:
+        """Nothing is kept before the first period."""
+        if self._called:
+            self._called[-1].add(peer)
+
+    def next_period(self) -> list[tuple[str, int]]:
+        """Host and port of those who had a whole period, and did not call. Commands probe the port
+        first, so a connection does not count when its host's next one calls."""
+        self._called.append(set())
+        due, newer = (each.copy() for each in self._accepted)
+        self._accepted.append({})
+        silent, next_calls = [], dict[str, bool]()
+        for peer, port in reversed((due | newer).items()):
+            host, calls = peer_of(peer)[0], any(peer in each for each in self._called)
+            if peer in due and not (calls or next_calls.get(host)):
+                silent.append((host, port))
+            next_calls[host] = calls
+        return silent
+
+
+FIRST_CALLS: Final = FirstCalls()
+"""One for the process, as standard error is."""
+
+
+class Connections:
+    """Tells tasks of the event loop that gRPC has begun a new connection."""
+
+    def __init__(self) -> None:
+        self.are_reported = False
+        """This is true while gRPC's log is read."""
+        self._wakers: list[Callable[[], object]] = []
+
+    @contextmanager
+    def watched(self) -> Iterator[asyncio.Event]:
+        """Provide an event that each new connection sets."""
+        connected = asyncio.Event()
+        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connected.set)
+        self._wakers.append(wake)
+        try:
+            yield connected
+        finally:
+            self._wakers.remove(wake)
+
+    def report(self) -> None:
+        """Set the events. The thread that reads the log calls this."""
+        for wake in self._wakers.copy():
+            with suppress(RuntimeError):  # The loop was closed a moment ago.
+                wake()
+
+
+CONNECTIONS: Final = Connections()
+
+
+@contextmanager
+def handshake_failures_logged() -> Iterator[None]:
+    """Enter before gRPC is first used. Who set GRPC_VERBOSITY gets gRPC's own lines instead."""
+    if os.environ.get(VERBOSITY, "NONE") != "NONE":
+        yield
+        return
+    os.environ[VERBOSITY] = "INFO"
+    os.environ["GRPC_TRACE"] = "handshaker"
+    source, sink = os.pipe()
+    os.set_blocking(sink, False)  # Rather lose a line than stop a thread of gRPC.
+    # Never closed: a crash must find it, since what is in the pipe then is lost.
+    output = os.fdopen(os.dup(STANDARD_ERROR), "w", 1, errors="backslashreplace", closefd=False)
+    faulthandler.enable(output)
+    os.dup2(sink, STANDARD_ERROR)
+    os.close(sink)
+    reader = threading.Thread(target=_read, args=(source,), name="grpc-log", daemon=True)
+    stopped = threading.Event()
+    with redirect_stderr(output):
+        reader.start()
+        threading.Thread(target=_watch, args=(stopped,), name="grpc-calls", daemon=True).start()
+        CONNECTIONS.are_reported = True
+        try:
+            yield
+        finally:
+            CONNECTIONS.are_reported = False
+            stopped.set()
+            os.dup2(output.fileno(), STANDARD_ERROR)
+            reader.join(STOP_TIMEOUT_S)
+
+
+def _read(source: int) -> None:
+    limit, abandoned = LogLimit(time.monotonic), LogLimit(time.monotonic)
+    with os.fdopen(source, errors="replace") as lines:
+        for line in _without_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
+            if not _OF_GRPC.match(line):
+                if limit.allows("", ""):
+                    _LOG.warning("native_output", extra={"line": line.strip()[:300]})
+            elif (failed := _HANDSHAKE.search(line)) and limit.allows("", _reason(failed)):
+                _LOG.warning("tls_handshake_failed", extra={"reason": _reason(failed)})
+            elif (left := _ABANDONED.search(line)) and abandoned.allows(left[1], ""):
+                _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(left[1])})
+            elif accepted := _ACCEPTED.search(line):
+                FIRST_CALLS.accepted(accepted[2], int(accepted[1]))
+            elif _CONNECTED.search(line):
+                CONNECTIONS.report()
+
+
+def _without_traces(lines: Iterable[str]) -> Iterator[str]:
+    """Yield the lines without the source locations that recent releases of gRPC put into errors.
+
+    A trace cuts a line in two. The first part is yielded at once, because nothing announces a trace.
+    If there is text after the trace, the whole line is yielded as well.
+    """
+    start, in_trace = "", False
+    for line in lines:
+        if line.startswith(_TRACE):
+            in_trace = True
+        elif not in_trace or _OF_GRPC.match(line):
+            start, in_trace = line, False
+            yield line
+        elif not _SOURCE_LOCATION.match(line):
+            in_trace = False
+            if line.strip():
+                yield start.rstrip() + line
+
+
+def _watch(stopped: threading.Event) -> None:
+    limit = LogLimit(time.monotonic)
+    while not stopped.is_set():
+        for host, port in FIRST_CALLS.next_period():
+            if limit.allows(host, str(port)):
+                hint = "TLS at a clear-text listener, another protocol, or a probe of the port"
+                _LOG.info(
+                    "connection_without_call", extra={"peer": host, "port": port, "hint": hint}
+                )
+        stopped.wait(FIRST_CALL_S)
+
+
+def _reason(failed: re.Match[str]) -> str:
+    code, detail = failed.groups()
+    reason = _MEANINGS.get(code, code.lower().replace("_", " "))
+    return f"{reason}: {detail}" if detail and code == "CERTIFICATE_VERIFY_FAILED" else reason

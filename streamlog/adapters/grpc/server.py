@@ -1,0 +1,338 @@
+"""The listening half of the network: bytes handlers behind a gRPC server.
+
+What a handler raises decides the status: CallFailed is passed on with its details, anything else
+is a defect, logged here and told to the client as INTERNAL without a word of the traceback.
+
+Where callers must log in, `Service.admit` is asked before a message of the call is read. To gRPC unary
+methods are streams there, since it would gather their request first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import re
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, NoReturn
+from urllib.parse import quote, unquote
+
+import grpc
+import grpc.aio
+
+from replication.background import start_background
+from replication.ports import (
+    ANONYMOUS,
+    Call,
+    CallFailed,
+    Principal,
+    PrincipalKind,
+    ServerStream,
+    Service,
+    StatusCode,
+    UnaryHandler,
+)
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSockets
+from streamlog.adapters.grpc.connection_limits import CALLS_WITH_LOGINS_MAX, ConnectionLimits
+from streamlog.adapters.grpc.handshake_log import FIRST_CALLS
+from streamlog.adapters.grpc.options import (
+    CALLS_MAX,
+    CONNECTIONS_MAX,
+    HANDSHAKE_TIMEOUT_MS,
+    server_options,
+)
+from streamlog.adapters.grpc.stray_kafka_clients import StrayKafkaClients
+from streamlog.adapters.tls.certificates import ListenerTls
+from streamlog.model.settings import address as addresses
+from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
+
+DETAILS_KEY = "grpc-status-details-bin"
+MESSAGE_BYTES_MAX = 2_000
+"""Of a status message in the trailers, where any byte but plain ASCII takes three; cut above."""
+DETAILS_BYTES_MAX = 4_200
+"""They take a third more in the trailers (base64); left out above. With more than 8 KiB of trailers
+gRPC clients tell of these instead of the error."""
+
+CUT = "…"
+"""Ends a message that was too long."""
+_PLAIN = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
+_LOG = logging.getLogger(__name__)
+AGENT = "user-agent"
+AUTHORIZATION = "authorization"
+_LIBRARY = "grpc-"
+_CODES = {code.value[0]: code for code in grpc.StatusCode}
+_Context = grpc.aio.ServicerContext[bytes, bytes]
+_Handler = Callable[[ServerStream], Awaitable[bytes | None]]
+"""Returns the response of a unary method; None of a stream."""
+
+
+class GrpcListener:
+    """`replication.ports.Listener`."""
+
+    def __init__(self, server: grpc.aio.Server, address: str, limiting: asyncio.Task[None]) -> None:
+        self._server = server
+        self._limiting = limiting
+        self._address = address
+
+    @property
+    def address(self) -> str:
+        return self._address
+
+    async def close(self, grace_ms: float) -> None:
+        self._limiting.cancel()
+        await self._server.stop(grace_ms / 1000)
+        await asyncio.wait([self._limiting])
+
+
+class _ServerStream:
+    """`replication.ports.ServerStream`."""
+
+    def __init__(self, call: Call, context: _Context) -> None:
+        self.call = call
+        self._context = context
+
+    async def send(self, message: bytes) -> None:
+        try:
+            await self._context.write(message)
+        except (grpc.aio.BaseError, asyncio.InvalidStateError) as error:
+            raise CallFailed(StatusCode.CANCELLED, "the client is gone") from error
+
+    async def receive(self) -> bytes | None:
+        try:
+            message = await self._context.read()
+        except (grpc.aio.BaseError, asyncio.InvalidStateError) as error:
+            raise CallFailed(StatusCode.CANCELLED, "the client is gone") from error
+        return message if isinstance(message, bytes) else None
+
+
+async def listen(
+    address: str,
+    services: Sequence[Service],
+    message_bytes_max: int,
+    connections_max: int = CONNECTIONS_MAX,
+    name: str = CLIENTS,
+    *,
+    protocol: str = GRPC,
+    tls: Callable[[], ListenerTls] | None = None,
+    handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
+    connections_per_address: int = 0,
+    kafka_addresses: Callable[[], Iterable[str]] = tuple,
+) -> GrpcListener:
+    """Bind and serve; `name` and `protocol` are the listener's. `tls` is asked at each handshake, on
+    a thread of gRPC's. `connections_per_address`: 0 for no limit. `kafka_addresses` returns where
+    Kafka's clients should connect instead.
+
+    Raises:
+        OSError: with the errno of the bind and the address; EADDRINUSE when the port is taken.
+    """
+    mutual = protocol == GRPC_MTLS
+    credentials = None if protocol == GRPC else _credentials(tls, mutual=mutual)
+    host, port = split_address(address)
+    hosts = await _probe(address, host, port)
+    logins = any(service.admit for service in services)
+    server = grpc.aio.server(
+        options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
+        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if logins else CALLS_MAX,
+    )
+    limits = ConnectionLimits(
+        name,
+        logins=logins,
+        connections_max=connections_max,
+        per_address=connections_per_address,
+        spared_ms=handshake_timeout_ms,
+    )
+    server.add_generic_rpc_handlers(
+        [_handlers(service, name, mutual, limits if logins else None) for service in services]
+    )
+    try:
+        if credentials is None:
+            bound = server.add_insecure_port(address)
+        else:
+            bound = server.add_secure_port(address, credentials)
+    except RuntimeError as error:
+        raise OSError(errno.EADDRINUSE, "the address can not be bound", address) from error
+    await server.start()
+    strays = StrayKafkaClients(name, AcceptedSockets(hosts, bound), kafka_addresses)
+
+    async def watch_connections() -> None:
+        await asyncio.gather(limits.enforce(AcceptedSockets(hosts, bound)), strays.watch())
+
+    limiting = start_background(watch_connections(), "watch of connections")
+    return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
+
+
+def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc.ServerCredentials:
+    """New connections get the certificates of the moment; open ones stay."""
+    if tls is None:
+        raise ValueError("a listener with TLS needs certificates")
+    held = tls()
+
+    def configuration() -> grpc.ServerCertificateConfiguration:
+        client_ca = held.client_ca if mutual else None
+        return grpc.ssl_server_certificate_configuration([(held.key, held.chain)], client_ca)
+
+    def renewed() -> Any:
+        nonlocal held
+        before, held = held, tls()
+        return None if held is before else configuration()
+
+    return grpc.dynamic_ssl_server_credentials(configuration(), renewed, mutual)
+
+
+def split_address(address: str) -> tuple[str, int]:
+    """Host (without the brackets of IPv6) and port. Raises OSError(EINVAL)."""
+    parts = addresses.split_address(address)
+    if parts is None:
+        raise OSError(errno.EINVAL, "not a host:port", address)
+    return parts
+
+
+async def _probe(address: str, host: str, port: int) -> list[str]:
+    """Bind and close, for the reason: gRPC itself says only that it could not. Returns the IP
+    addresses."""
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(
+            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )
+        for family, kind, protocol, _, target in found:
+            with socket.socket(family, kind, protocol) as attempt:
+                attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                attempt.bind(target)
+    except socket.gaierror as error:
+        raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, address) from error
+    # To gRPC localhost is ::1, too, whatever the system says.
+    return [str(target[0]) for *_, target in found] + (["::1"] if host == "localhost" else [])
+
+
+def _handlers(
+    service: Service, listener: str, mutual: bool, limits: ConnectionLimits | None
+) -> grpc.GenericRpcHandler:
+    """`limits`: where callers must log in."""
+
+    def admitted(handler: _Handler) -> _Handler:
+        return handler if limits is None else partial(_admitted, service, limits, handler)
+
+    methods: dict[str, Any] = {}
+    for name in (*service.unary, *service.streams):
+        call_of = partial(_call_of, f"/{service.name}/{name}", listener, mutual)
+        if name in service.streams:
+            stream = _stream(call_of, admitted(service.streams[name]))
+            methods[name] = grpc.stream_stream_rpc_method_handler(stream)
+        elif limits is not None:
+            stream = _stream(call_of, admitted(partial(answer_of, service.unary[name])))
+            methods[name] = grpc.stream_unary_rpc_method_handler(stream)
+        else:
+            unary = _unary(call_of, service.unary[name])
+            methods[name] = grpc.unary_unary_rpc_method_handler(unary)
+    return grpc.method_handlers_generic_handler(service.name, methods)
+
+
+async def _admitted(
+    service: Service, limits: ConnectionLimits, handler: _Handler, stream: ServerStream
+) -> bytes | None:
+    """A service without `admit` is for anybody."""
+    caller = limits.caller(stream.call.peer)
+    if not caller.authenticated:
+        with limits.anonymous_call(caller):
+            if service.admit is None or not (user := await service.admit(stream.call)):
+                return await handler(stream)
+        caller.authenticated, caller.user = True, user
+    else:
+        user = (await service.admit(stream.call) if service.admit else "") or caller.user
+    with limits.user_call(user):
+        return await handler(stream)
+
+
+async def answer_of(handler: UnaryHandler, stream: ServerStream) -> bytes:
+    """To a unary call that comes as a stream."""
+    request = await stream.receive()
+    if request is None:
+        raise CallFailed(StatusCode.INVALID_ARGUMENT, "the call ended without its request")
+    return await handler(stream.call, request)
+
+
+def _unary(
+    call_of: Callable[[_Context], Call], handler: UnaryHandler
+) -> Callable[[bytes, _Context], Awaitable[bytes]]:
+    async def call(request: bytes, context: _Context) -> bytes:
+        known = call_of(context)
+        try:
+            return await handler(known, request)
+        except CallFailed as failure:
+            answer = failure
+        except Exception as error:
+            answer = _defect(known, error)
+        return await _end(context, answer)
+
+    return call
+
+
+def _stream(
+    call_of: Callable[[_Context], Call], handler: _Handler
+) -> Callable[[Any, _Context], Awaitable[bytes | None]]:
+    async def call(_requests: object, context: _Context) -> bytes | None:
+        stream = _ServerStream(call_of(context), context)
+        try:
+            return await handler(stream)
+        except CallFailed as failure:
+            # gRPC keeps this frame in a cycle; by its traceback the failure would keep the requests.
+            answer = CallFailed(failure.code, failure.message, failure.details)
+        except Exception as error:
+            answer = _defect(stream.call, error)
+        return await _end(context, answer)
+
+    return call
+
+
+def _call_of(method: str, listener: str, mutual: bool, context: _Context) -> Call:
+    remaining_s = context.time_remaining()
+    deadline_ms = None
+    if remaining_s is not None:
+        deadline_ms = (asyncio.get_running_loop().time() + remaining_s) * 1_000
+    agent = authorization = ""
+    for key, value in context.invocation_metadata() or ():
+        if key == AGENT:
+            agent = str(value)
+        elif key == AUTHORIZATION:
+            authorization = str(value)
+    # Applications say who they are before the name of their gRPC library.
+    client_id = "" if agent.startswith(_LIBRARY) else unquote(agent.partition(f" {_LIBRARY}")[0])
+    principal = _certified(context) if mutual else ANONYMOUS
+    FIRST_CALLS.called(peer := context.peer())
+    return Call(method, principal, listener, peer, client_id, deadline_ms, authorization)
+
+
+def _certified(context: _Context) -> Principal:
+    """The user that the client's certificate names."""
+    name = b"".join(context.auth_context().get("x509_common_name", ())).decode(errors="replace")
+    return Principal(PrincipalKind.USER, name) if name else ANONYMOUS
+
+
+def _defect(call: Call, error: Exception) -> CallFailed:
+    _LOG.error(
+        "call_failed_unexpectedly",
+        exc_info=error,
+        extra={"method": call.method, "peer": call.peer},
+    )
+    return CallFailed(StatusCode.INTERNAL, "a defect of the node; see its log")
+
+
+async def _end(context: _Context, answer: CallFailed) -> NoReturn:
+    """End the call with a status; raises what gRPC uses to unwind a handler."""
+    trailers: tuple[tuple[str, bytes], ...] = ()
+    if answer.details and len(answer.details) <= DETAILS_BYTES_MAX:
+        trailers = ((DETAILS_KEY, answer.details),)
+    await context.abort(_CODES[answer.code], _cut(answer.message), trailing_metadata=trailers)
+
+
+def _cut(message: str) -> str:
+    """As much of it as may go into the trailers."""
+    sent = quote(message, safe=_PLAIN)
+    if len(sent) <= MESSAGE_BYTES_MAX:
+        return message
+    whole = re.sub("%.?$", "", sent[: MESSAGE_BYTES_MAX - len(quote(CUT))])
+    return unquote(whole, errors="ignore") + CUT

@@ -1,0 +1,132 @@
+"""Warns when a Kafka client connects to a gRPC listener, and names the port that it should use.
+
+Tutorials point Kafka's clients at port 9092, which is the gRPC port here. gRPC closes such a connection
+without a word, and Python never sees its bytes. So the listening socket gets a packet filter (classic
+BPF, which needs no privileges), and accepted sockets inherit it. The filter drops a packet that begins
+with one of Kafka's opening requests. A new connection that has dropped a packet and received nothing is
+therefore a Kafka client. It is logged and closed. Every other connection loses the filter again.
+
+A client that speaks TLS is not recognized, and neither is one that hangs up within milliseconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import logging
+import socket
+import struct
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final
+
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSocket, AcceptedSockets, in_slices
+from streamlog.adapters.grpc.handshake_log import CONNECTIONS
+from streamlog.model.log_limit import LogLimit
+
+LOOK_AFTER_S: Final = (0.01, 0.1, 0.4, 1.5)
+"""The pauses between the looks at the sockets that follow a new connection."""
+LOOK_SHARE: Final = 0.01
+"""The largest part of the event loop's time that the looks may take."""
+SILENT_S_MAX: Final = 1.5
+"""A connection that has sent nothing for this long is not watched any more."""
+API_VERSIONS, METADATA, SASL_HANDSHAKE = 18, 3, 17
+_SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
+_DROPS: Final = struct.Struct("32xI")
+"""`SK_MEMINFO_DROPS` in the answer to SO_MEMINFO."""
+
+# Operation, instructions to skip if true, instructions to skip if false, operand. The packet begins
+# with its TCP header. A load beyond its end would drop it, so the length is checked first.
+_FILTER: Final = (
+    (0x30, 0, 0, 12),  # A = the byte with the header's length
+    (0x54, 0, 0, 0xF0),  # A &= 0xF0
+    (0x74, 0, 0, 2),  # A >>= 2
+    (0x07, 0, 0, 0),  # X = A, where the payload begins
+    (0x80, 0, 0, 0),  # A = the packet's length
+    (0x1C, 0, 0, 0),  # A -= X
+    (0x35, 0, 12, 14),  # Keep it if it is shorter than a request.
+    (0x40, 0, 0, 0),  # A = the request's size
+    (0x35, 0, 10, 10),  # Keep it if that is less than a header,
+    (0x35, 9, 0, 1_024),  # or more than an opening request.
+    (0x48, 0, 0, 6),  # A = the version
+    (0x35, 7, 0, 32),  # Keep it if no API has that.
+    (0x48, 0, 0, 4),  # A = the API key
+    (0x15, 4, 0, API_VERSIONS),  # Drop it.
+    (0x15, 3, 0, SASL_HANDSHAKE),  # Drop it.
+    (0x15, 0, 3, METADATA),  # Keep any other.
+    (0x50, 0, 0, 8),  # A = the first byte of the correlation id
+    (0x15, 0, 1, 0),  # Keep it if that is text: PostgreSQL's greeting looks like Metadata.
+    (0x06, 0, 0, 0),  # Drop.
+    (0x06, 0, 0, 0xFFFF_FFFF),  # Keep.
+)
+
+_LOG = logging.getLogger(__name__)
+
+
+class StrayKafkaClients:
+    """Watches the connections of one gRPC listener."""
+
+    def __init__(
+        self, listener: str, sockets: AcceptedSockets, kafka_addresses: Callable[[], Iterable[str]]
+    ) -> None:
+        self._listener, self._sockets, self._kafka_addresses = listener, sockets, kafka_addresses
+        self._decided: set[AcceptedSocket] = set()
+        self._log_limit = LogLimit(time.monotonic)
+
+    async def watch(self) -> None:
+        """Run until cancelled. Return at once if gRPC's log is not read, or no filter is allowed."""
+        if not CONNECTIONS.are_reported:
+            return
+        with CONNECTIONS.watched() as connected:
+            try:
+                for listening in self._sockets.listening():
+                    _attach_filter(listening)
+            except OSError:
+                return
+            while True:
+                await connected.wait()
+                connected.clear()
+                for pause_s in LOOK_AFTER_S:
+                    await asyncio.sleep(pause_s)
+                    used_s = time.thread_time()
+                    with suppress(OSError):  # The process is out of descriptors.
+                        await self._look()
+                    await asyncio.sleep((time.thread_time() - used_s) / LOOK_SHARE)
+                    if connected.is_set():
+                        break
+
+    async def _look(self) -> None:
+        found = await self._sockets.find()
+        self._decided.intersection_update(found)
+        async for each in in_slices(found):
+            if each not in self._decided:
+                with suppress(OSError, struct.error), each.duplicate() as same:
+                    self._decide(each, same)
+
+    def _decide(self, accepted: AcceptedSocket, same: socket.socket) -> None:
+        (drops,) = _DROPS.unpack(same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _DROPS.size))
+        has_received = accepted.received_bytes() > 0
+        if drops and not has_received:
+            self._decided.add(accepted)
+            self._warn(accepted.peer[0], same.getsockname()[1])
+            accepted.shut_down()
+        elif has_received or time.monotonic() - accepted.found_s > SILENT_S_MAX:
+            self._decided.add(accepted)
+            same.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
+
+    def _warn(self, host: str, port: int) -> None:
+        if self._log_limit.allows(host, ""):
+            hint = "this node has no listener for Kafka's clients: add one to the setting listeners"
+            if addresses := ",".join(self._kafka_addresses()):
+                hint = f"this port speaks gRPC: set bootstrap.servers={addresses}"
+            _LOG.warning(
+                "kafka_client_at_grpc_port",
+                extra={"listener": self._listener, "peer": host, "port": port, "hint": hint},
+            )
+
+
+def _attach_filter(listening: socket.socket) -> None:
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in _FILTER))
+    program = struct.pack("HP", len(_FILTER), ctypes.addressof(code))
+    listening.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)

@@ -1,0 +1,1 @@
+"""HTTP servers: health and metrics of a node, the console and the gateways."""

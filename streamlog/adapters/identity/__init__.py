@@ -1,0 +1,1 @@
+"""What access control needs from outside: the OpenID provider's keys and the audit file."""

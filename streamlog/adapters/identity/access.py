@@ -1,0 +1,76 @@
+"""The real `AccessPorts` of a node: the first admin's password, the audit file, the OpenID provider."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import resource
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from replication.background import start_background
+from streamlog.access.ports import AccessPorts
+from streamlog.adapters.identity.audit_file import AuditFile
+from streamlog.adapters.secret_file import read_password_file, unusable
+from streamlog.model.access.scram import MECHANISMS, SALT_BYTES, ScramCredential, derive
+from streamlog.model.settings.node import NodeConfig
+from streamlog.small_files import password_warning
+
+_LOG = logging.getLogger(__name__)
+
+
+@asynccontextmanager
+async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
+    """From before a node's start, when the loop may still be blocked, to after its stop.
+
+    Raises:
+        StreamlogError: INVALID_CONFIG, with the setting and what is wrong with its file.
+    """
+    secret_files = (config.admin_password_file, config.peer_key_file, config.tls_key_file)
+    if config.authentication != "off" or any(secret_files):
+        _forbid_core_dumps()
+    ports = AccessPorts()
+    async with AsyncExitStack() as stack:
+        if config.admin_password_file:
+            ports = replace(ports, admin_credentials=_credentials(config.admin_password_file))
+        if config.audit_file:
+            audit = _audit_file(config.audit_file)
+            stack.push_async_callback(asyncio.to_thread, audit.close)
+            ports = replace(ports, audit=audit.write)
+        if config.oidc_issuer:
+            from streamlog.adapters.identity.oidc import (
+                OidcProvider,  # Other nodes start without PyJWT.
+            )
+
+            provider = OidcProvider(config)
+            fetching = start_background(provider.run(), "keys of the OpenID provider")
+            stack.push_async_callback(asyncio.wait, [fetching])
+            stack.callback(fetching.cancel)
+            ports = replace(ports, verify_jwt=provider.verify)
+        yield ports
+
+
+def _forbid_core_dumps() -> None:
+    """Linux ignores the limit where dumps go to a program; the filter leaves the memory out of those.
+    PR_SET_DUMPABLE would lock profilers out, too."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(OSError):
+        Path("/proc/self/coredump_filter").write_bytes(b"0")
+
+
+def _credentials(path: str) -> tuple[ScramCredential, ...]:
+    key = "admin.password.file"
+    password = read_password_file(key, path)
+    if warning := password_warning(password):
+        _LOG.warning("password_file_suspicious", extra={"note": f"{key}: {path} {warning}"})
+    return tuple(derive(each, password, secrets.token_bytes(SALT_BYTES)) for each in MECHANISMS)
+
+
+def _audit_file(path: str) -> AuditFile:
+    try:
+        return AuditFile(Path(path))
+    except OSError as error:
+        raise unusable("audit.file", path, f"can not be written: {error.strerror}") from error

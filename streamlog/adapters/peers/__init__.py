@@ -1,0 +1,1 @@
+"""The connections between nodes: one TCP or TLS connection for each call."""

@@ -1,0 +1,368 @@
+"""How a node calls another one: a TCP connection for each call, to the port that is for nodes.
+
+Which port that is (`peer_endpoints`) is asked again after a connection failed: a node that was
+started again may have another one.
+
+Invariant: whether a connection has TLS follows from peer.tls and from what the other node offers,
+never from a failure; and with TLS no byte of a call leaves before the other node is known.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from replication.errors import invariant
+from replication.ports import CallFailed, ClientStream, StatusCode
+from replication.v1 import peer_service_pb2 as pb
+from streamlog.adapters.grpc.options import MESSAGE_SLACK_BYTES
+from streamlog.adapters.grpc.server import split_address
+from streamlog.adapters.peers.endpoints import Endpoints
+from streamlog.adapters.peers.frames import (
+    FrameType,
+    MalformedStream,
+    MessageTooLarge,
+    client_preface,
+    frame_header,
+    read_end,
+    read_server_preface,
+)
+from streamlog.adapters.peers.protocol import PeerConnection
+from streamlog.adapters.peers.trust import CertificateRefused, PeerTrust
+from streamlog.adapters.process import OUT_OF_DESCRIPTORS
+from streamlog.adapters.tls.certificates import PeerTls, reason_of
+
+CONNECT_TIMEOUT_MS: Final = 1_000
+TURN_TIMEOUT_MS: Final = 10_000
+"""With TLS, for a connection and the wait behind others (`Endpoints.turns`)."""
+_GIVEN_UP: Final = "the call was given up here"
+
+_LOG = logging.getLogger(__name__)
+
+
+class ClientConnection(PeerConnection):
+    """`replication.ports.ClientStream` on a connection of its own."""
+
+    _GONE = "the server has ended the call"
+
+    def __init__(
+        self,
+        address: str,
+        listener_id: int,
+        method: str,
+        message_bytes_max: int,
+        verify: Callable[[ClientConnection, asyncio.BaseTransport], None] | None = None,
+    ) -> None:
+        """`verify`, with TLS: raises CallFailed unless the other end is who it shall be."""
+        super().__init__(message_bytes_max)
+        self._verify = verify
+        self._address = address
+        self._listener_id = listener_id
+        self._method = method
+        self._half_closed = False
+
+    @property
+    def broken(self) -> bool:
+        """It failed, and not because the peer ended the call."""
+        return self._failure is not None and not self._no_more
+
+    async def send(self, message: bytes) -> None:
+        """As the port says. A cancelled send gives the whole call up."""
+        invariant(not self._half_closed, "a message after the half-close", method=self._method)
+        try:
+            await super().send(message)
+        except asyncio.CancelledError:
+            self.cancel()
+            raise
+
+    async def receive(self) -> bytes | None:
+        """As the port says. A cancelled receive gives the whole call up."""
+        try:
+            return await super().receive()
+        except asyncio.CancelledError:
+            self.cancel()
+            raise
+
+    async def done_sending(self) -> None:
+        if not self._closed_for_sending and self._failure is None:
+            assert self._transport is not None
+            self._half_closed = self._closed_for_sending = True
+            self._transport.write(frame_header(FrameType.HALF_CLOSE, 0))
+
+    def cancel(self) -> None:
+        self._discard()
+        self._fail(CallFailed(StatusCode.CANCELLED, _GIVEN_UP))
+        self.abort()
+
+    # -- hooks -------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        assert self._transport is not None
+        try:
+            if self._verify is not None:
+                self._verify(self, transport)
+        except CallFailed as failure:
+            self._fail(failure)
+        if self._failure is not None:
+            self._discard()
+            self._loop.call_soon(self.abort)
+        else:
+            self._transport.write(client_preface(self._listener_id, self._method))
+
+    def _take_preface(self, data: bytes) -> int | None:
+        return read_server_preface(data)
+
+    def _take_control(self, kind: FrameType, payload: bytes) -> None:
+        if kind is not FrameType.END:
+            raise MalformedStream(f"an unexpected frame of type {kind.name}")
+        failure = read_end(payload)
+        self._no_more = self._closed_for_sending = True
+        if failure is not None:
+            self._fail(failure)
+        self._wake_all()
+        self.close_soon()
+
+    def _malformed(self, error: MalformedStream) -> None:
+        _LOG.warning(
+            "peer_stream_malformed",
+            extra={"peer": self._address, "method": self._method, "reason": str(error)},
+        )
+        too_large = isinstance(error, MessageTooLarge)
+        code = StatusCode.RESOURCE_EXHAUSTED if too_large else StatusCode.UNAVAILABLE
+        self._discarding = True
+        self._fail(CallFailed(code, f"{self._address}: {error}"))
+        self.abort()
+
+    def _lost(self, error: Exception | None) -> None:
+        if not self._no_more:
+            reason = str(error) if error is not None else "it was closed"
+            if self._verify is not None and self._preface == b"":
+                # In TLS 1.3 a client's handshake is over before its certificate is judged.
+                reason += "; if it refuses this certificate, its log says why (peer_tls_refused)"
+            self._fail(
+                CallFailed(
+                    StatusCode.UNAVAILABLE, f"the connection to {self._address} broke: {reason}"
+                )
+            )
+
+
+class PeerClientStream:
+    """`replication.ports.ClientStream` that connects first."""
+
+    def __init__(self, channel: PeerChannel, method: str) -> None:
+        self._channel = channel
+        self._method = method
+        self._call: ClientConnection | None = None
+        self._failure: CallFailed | None = None
+        self.opening = asyncio.get_running_loop().create_task(self._open())
+        """Owned by the channel."""
+
+    async def send(self, message: bytes) -> None:
+        call = self._call if self._call is not None else await self._opened()
+        await call.send(message)
+
+    async def receive(self) -> bytes | None:
+        call = self._call if self._call is not None else await self._opened()
+        return await call.receive()
+
+    async def done_sending(self) -> None:
+        call = self._call if self._call is not None else await self._opened()
+        await call.done_sending()
+
+    def cancel(self) -> None:
+        if self._call is not None:
+            self._call.cancel()
+        elif self._failure is None:
+            self._failure = CallFailed(StatusCode.CANCELLED, _GIVEN_UP)
+            self.opening.cancel()
+
+    async def _open(self) -> None:
+        try:
+            call = await self._channel.open(self._method)
+        except CallFailed as failure:
+            self._failure = self._failure or failure
+        except Exception as error:
+            _LOG.exception("peer_stream_defect", extra={"method": self._method})
+            self._failure = CallFailed(StatusCode.INTERNAL, f"a defect of this node: {error!r}")
+        else:
+            self._call = call
+
+    async def _opened(self) -> ClientConnection:
+        """The call. Raises CallFailed."""
+        if self._call is None and self._failure is None:
+            try:
+                await asyncio.wait([self.opening])
+            except asyncio.CancelledError:
+                self.cancel()
+                raise
+        if self._call is not None:
+            return self._call
+        failure = self._failure
+        invariant(failure is not None, "a stream was neither opened nor refused")
+        assert failure is not None
+        raise CallFailed(failure.code, failure.message, failure.details)
+
+
+class PeerChannel:
+    """`replication.ports.Channel`."""
+
+    def __init__(
+        self,
+        address: str,
+        message_bytes_max: int,
+        endpoints: Endpoints,
+        trust: PeerTrust,
+        node_id: int | None,
+    ) -> None:
+        """`node_id`: whose certificate must be there; None: that of any node."""
+        self._address, self._trust, self._node_id = address, trust, node_id
+        self._frame_bytes_max = message_bytes_max + MESSAGE_SLACK_BYTES
+        self._endpoints = endpoints
+        self._streams: dict[PeerClientStream, None] = {}
+        """Those that are opening."""
+        self._connections: dict[ClientConnection, None] = {}
+        self._open = True
+
+    async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
+        """A stream of one message each way."""
+        stream = self.stream(method)
+        try:
+            async with asyncio.timeout(timeout_ms / 1_000):
+                await stream.send(request)
+                await stream.done_sending()
+                answer = await stream.receive()
+                if answer is None:
+                    reason = f"{self._address} ended {method} without an answer"
+                    raise CallFailed(StatusCode.INTERNAL, reason)
+                await stream.receive()  # its status
+                return answer
+        except TimeoutError:
+            reason = f"{self._address} did not answer {method} within {timeout_ms:.0f} ms"
+            raise CallFailed(StatusCode.DEADLINE_EXCEEDED, reason) from None
+        finally:
+            stream.cancel()
+
+    def stream(self, method: str) -> ClientStream:
+        if not self._open:
+            raise CallFailed(StatusCode.CANCELLED, "the channel is closed")
+        stream = PeerClientStream(self, method)
+        self._streams[stream] = None
+        stream.opening.add_done_callback(lambda _: self._streams.pop(stream, None))
+        return stream
+
+    async def close(self) -> None:
+        self._open = False
+        opening = list(self._streams)
+        for stream in opening:
+            stream.cancel()
+        if opening:
+            await asyncio.wait([stream.opening for stream in opening])
+        connections = list(self._connections)
+        for connection in connections:
+            connection.cancel()
+        if connections:
+            await asyncio.wait([connection.closed for connection in connections])
+
+    async def open(self, method: str) -> ClientConnection:
+        """A connection for the call. Raises CallFailed."""
+        if self._trust.tls is None:
+            return await self._reach(method)
+        turns = self._endpoints.turns(self._address, self._node_id)
+        try:
+            async with asyncio.timeout(TURN_TIMEOUT_MS / 1_000), turns:
+                return await self._reach(method)
+        except TimeoutError:
+            reason = f"too many calls wait for a connection to {self._address}"
+            raise CallFailed(StatusCode.UNAVAILABLE, reason) from None
+
+    async def _reach(self, method: str) -> ClientConnection:
+        if any(connection.broken for connection in self._connections):
+            # Whoever was told may be here before the connection is gone.
+            self._endpoints.forget(self._address)
+        known = self._endpoints.known.get(self._address)
+        if known is not None:
+            with suppress(OSError):  # it may be from before a restart of the node
+                return await self._connect(known, method)
+        try:
+            endpoint = await self._endpoints.find(self._address, CONNECT_TIMEOUT_MS)
+        except CallFailed:
+            # Strangers who fill its port for clients must not cut it off from the other nodes.
+            last = self._endpoints.last.get(self._address)
+            if known is None and last is not None and last.tls:
+                with suppress(OSError):
+                    connection = await self._connect(last, method)
+                    self._endpoints.known[self._address] = last
+                    return connection
+            raise
+        try:
+            return await self._connect(endpoint, method)
+        except ssl.SSLError as error:
+            reason = f"its certificate or handshake fails with peer.ca.file: {reason_of(error)}"
+            raise self._endpoints.refused(self._address, reason) from error
+        except OSError as error:
+            reason = str(error) or "timeout"
+            if error.errno not in OUT_OF_DESCRIPTORS:
+                self._endpoints.unreachable(self._address, endpoint.port)
+                _LOG.warning(
+                    "peer_direct_unreachable",
+                    extra={"peer": self._address, "port": endpoint.port, "reason": reason},
+                )
+            raise CallFailed(
+                StatusCode.UNAVAILABLE,
+                f"{self._address} answers, but not on port {endpoint.port}, where it takes the calls"
+                f" of nodes (peer.port): {reason}",
+            ) from error
+
+    async def _connect(self, endpoint: pb.PeerEndpointResponse, method: str) -> ClientConnection:
+        """Raises OSError, CallFailed; then the endpoint is forgotten."""
+        tls = self._tls_for(endpoint)
+        verify = None if tls is None else partial(self._verify, tls)
+        host, _ = split_address(self._address)
+        connection = ClientConnection(
+            self._address, endpoint.listener_id, method, self._frame_bytes_max, verify
+        )
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1_000):
+                await asyncio.get_running_loop().create_connection(
+                    lambda: connection, host, endpoint.port, ssl=None if tls is None else tls.client
+                )
+        except BaseException:
+            connection.cancel()
+            self._endpoints.forget(self._address)
+            raise
+        self._connections[connection] = None
+        connection.closed.add_done_callback(lambda _: self._forget(connection))
+        return connection
+
+    def _tls_for(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
+        """Raises CallFailed when the two nodes have no way in common."""
+        if self._trust.required and not endpoint.tls:
+            raise self._endpoints.refused(self._address, "peer.tls is off there and required here")
+        if self._trust.tls is None and endpoint.tls_required:
+            raise self._endpoints.refused(self._address, "peer.tls is required there and off here")
+        return self._trust.tls if endpoint.tls else None
+
+    def _verify(
+        self, tls: PeerTls, connection: ClientConnection, transport: asyncio.BaseTransport
+    ) -> None:
+        try:
+            node_id = self._trust.identify(connection, transport, tls)
+            self._trust.check_member(node_id)
+        except CertificateRefused as error:
+            raise self._endpoints.refused(self._address, str(error)) from error
+        if self._node_id not in {None, node_id}:
+            reason = (
+                f"node {self._node_id} was called, and the certificate is that of node {node_id}"
+            )
+            raise self._endpoints.refused(self._address, reason)
+
+    def _forget(self, connection: ClientConnection) -> None:
+        self._connections.pop(connection, None)
+        if connection.broken:
+            self._endpoints.forget(self._address)

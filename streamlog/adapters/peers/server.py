@@ -1,0 +1,286 @@
+"""Where a node takes the calls of other nodes: one connection, one call, one task for its handler.
+
+| state | what arrives | ends with |
+|---|---|---|
+| handshake | see `peer_acceptor` | a certificate that names a node, or clear text where that is allowed |
+| preface | its bytes, within a time | a method: serving, or ending when there is none of the name |
+| serving | messages, the half-close | the handler's end: ending; a broken connection: closed |
+| ending | is discarded, so that no reset overtakes the status | the client closing, or a time |
+| closed | | |
+
+A port scanner, garbage, a silent connection or an absurd length costs one socket for a bounded
+time, and a line in the log. Nothing is allocated on the word of a length.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import time
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from replication.ports import (
+    Call,
+    CallFailed,
+    Principal,
+    PrincipalKind,
+    StatusCode,
+    StreamHandler,
+)
+from streamlog.adapters.peers.frames import (
+    SERVER_PREFACE,
+    FrameType,
+    MalformedStream,
+    MessageTooLarge,
+    end_frame,
+    read_client_preface,
+)
+from streamlog.adapters.peers.protocol import PeerConnection
+from streamlog.adapters.peers.trust import FOR_REMOVED_NODES, CertificateRefused, PeerTrust
+from streamlog.adapters.tcp.acceptor import PeerAcceptor
+from streamlog.adapters.tls.certificates import PeerTls
+from streamlog.model.log_limit import LogLimit
+
+STREAMS_MAX: Final = 1_000
+"""Connections of one listener, those without a preface included; a further one is turned away."""
+PREFACE_TIMEOUT_MS: Final = 2_000
+LINGER_MS: Final = 5_000
+"""How long an ended call waits for its client to close; goes on while bytes still leave."""
+LISTENER: Final = "nodes"
+_CLOSE_MS: Final = 200
+"""How long the status of the calls that a closing listener ends may take to leave."""
+
+_LOG = logging.getLogger(__name__)
+
+
+class ServerConnection(PeerConnection):
+    """`replication.ports.ServerStream`, once the method is known."""
+
+    _GONE = "the client is gone"
+
+    def __init__(self, listener: NodeListener, tls: PeerTls | None) -> None:
+        super().__init__(listener.message_bytes_max)
+        self._listener, self._tls = listener, tls
+        self._node_id: int | None = None
+        """That its certificate names."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._ending = False
+        self.task: asyncio.Task[None] | None = None
+        """The handler's."""
+        self.call: Call
+        """Known with the method."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self._tls is not None:
+            try:
+                self._node_id = self._listener.trust.identify(self, transport, self._tls)
+            except CertificateRefused as error:
+                self._listener.acceptor.refused(self._host, str(error))
+                self._discarding = True
+                self._loop.call_soon(self.abort)
+                return
+        refusal = self._listener.admit(self)
+        if refusal is not None:
+            assert self._transport is not None
+            if self._listener.log_limit.allows(self._host, refusal.message):
+                _LOG.warning(
+                    "peer_connection_refused", extra={"peer": self.peer, "reason": refusal.message}
+                )
+            self._ending = self._closed_for_sending = self._discarding = True
+            self._transport.write(SERVER_PREFACE + end_frame(refusal))
+            self._loop.call_soon(self.close_soon)
+            return
+        self._timer = self._loop.call_later(PREFACE_TIMEOUT_MS / 1_000, self._no_preface)
+
+    def cancel(self) -> None:
+        """End the call from here: the node stops."""
+        if self.task is None:
+            self.abort()
+        else:
+            self.task.cancel()
+
+    # -- hooks -------------------------------------------------------------------------------
+
+    def _take_preface(self, data: bytes) -> int | None:
+        parsed = read_client_preface(data)
+        if parsed is None:
+            return None
+        listener_id, method, taken = parsed
+        if listener_id != self._listener.listener_id:
+            raise MalformedStream("it is meant for another process, which had this port before")
+        assert self._transport is not None
+        self._stop_timer()
+        self._transport.write(SERVER_PREFACE)
+        try:
+            if self._node_id is not None and method != FOR_REMOVED_NODES:
+                self._listener.trust.check_member(self._node_id)
+        except CertificateRefused as error:
+            self._listener.acceptor.refused(self._host, str(error))
+            self._end(CallFailed(StatusCode.PERMISSION_DENIED, str(error)))
+            return taken
+        handler = self._listener.handlers.get(method)
+        if handler is None:
+            self._end(CallFailed(StatusCode.UNIMPLEMENTED, f"there is no method {method}"))
+        else:
+            caller = Principal(PrincipalKind.NODE, str(self._node_id or ""))
+            self.call = Call(method, caller, LISTENER, self.peer)
+            self.task = self._loop.create_task(self._serve(method, handler))
+        return taken
+
+    def _take_control(self, kind: FrameType, payload: bytes) -> None:
+        if kind is not FrameType.HALF_CLOSE or self._no_more:
+            raise MalformedStream(f"an unexpected frame of type {kind.name}")
+        self._no_more = True
+        self._wake_all()
+
+    def _malformed(self, error: MalformedStream) -> None:
+        if self._listener.log_limit.allows(self._host, str(error)):
+            _LOG.warning("peer_stream_malformed", extra={"peer": self.peer, "reason": str(error)})
+        if isinstance(error, MessageTooLarge):
+            # A peer with other settings, not a stranger: it is told.
+            failure = CallFailed(StatusCode.RESOURCE_EXHAUSTED, str(error))
+            self._end(failure)
+            self._give_up(failure)
+        else:
+            self.abort()
+
+    def _lost(self, error: Exception | None) -> None:
+        self._stop_timer()
+        self._ending = True
+        self._give_up(CallFailed(StatusCode.CANCELLED, self._GONE))
+        self._listener.forget(self)
+
+    # -- the life of a call ------------------------------------------------------------------
+
+    async def _serve(self, method: str, handler: StreamHandler) -> None:
+        answer: CallFailed | None = None
+        try:
+            await handler(self)
+        except CallFailed as failure:
+            answer = failure
+        except asyncio.CancelledError as error:
+            # This task ends here either way. Nobody cancelled it: something in it was.
+            task = asyncio.current_task()
+            cancelled = task is not None and task.cancelling() > 0
+            answer = _STOPPING if cancelled else self._defect(method, error)
+        except Exception as error:
+            answer = self._defect(method, error)
+        self._end(answer)
+
+    def _defect(self, method: str, error: BaseException) -> CallFailed:
+        _LOG.error(
+            "call_failed_unexpectedly", exc_info=error, extra={"method": method, "peer": self.peer}
+        )
+        return CallFailed(StatusCode.INTERNAL, "a defect of the node; see its log")
+
+    def _give_up(self, failure: CallFailed) -> None:
+        """Whoever works for this call stops."""
+        self._discard()
+        self._fail(failure)
+        if self.task is not None and not self.task.done():
+            self.task.cancel()
+
+    def _end(self, answer: CallFailed | None) -> None:
+        """Tell the status, then wait for the client to close."""
+        if self._ending:
+            return
+        assert self._transport is not None
+        self._ending = self._closed_for_sending = True
+        self._stop_timer()
+        self._discard()
+        self._transport.write(end_frame(answer))
+        self._wake_all()
+        self._resume()
+        self._linger()
+
+    def _linger(self) -> None:
+        assert self._transport is not None
+        unsent = self._transport.get_write_buffer_size()
+        self._timer = self._loop.call_later(LINGER_MS / 1_000, self._lingered, unsent)
+
+    def _lingered(self, unsent_before: int) -> None:
+        assert self._transport is not None
+        unsent = self._transport.get_write_buffer_size()
+        if unsent < unsent_before:
+            self._linger()
+        elif unsent:
+            self.abort()
+        else:
+            self.close_soon()
+
+    def _no_preface(self) -> None:
+        self._malformed(MalformedStream(f"no preface within {PREFACE_TIMEOUT_MS} ms"))
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+_STOPPING: Final = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
+
+
+class NodeListener:
+    """The connections that are past their handshake."""
+
+    def __init__(
+        self,
+        handlers: Mapping[str, StreamHandler],
+        message_bytes_max: int,
+        trust: PeerTrust,
+        handshake_timeout_ms: int,
+    ) -> None:
+        """`handlers`: by "/package.Service/Method"."""
+        self.handlers = handlers
+        self.message_bytes_max = message_bytes_max
+        self.trust = trust
+        self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
+        self.log_limit = LogLimit(time.monotonic)
+        self.listener_id = secrets.randbits(64)
+        """Callers give it: a port may belong to another node by the time they come."""
+        self._connections: dict[ServerConnection, None] = {}
+        self._open = True
+
+    def admit(self, connection: ServerConnection) -> CallFailed | None:
+        """Count a new connection; the reason when there is no room for it."""
+        if not self._open:
+            return _STOPPING
+        if len(self._connections) >= STREAMS_MAX:
+            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, f"{STREAMS_MAX} streams are open")
+        self._connections[connection] = None
+        return None
+
+    def forget(self, connection: ServerConnection) -> None:
+        """The connection is gone; its handler may have to end yet."""
+        task = connection.task
+        if task is None or task.done():
+            self._connections.pop(connection, None)
+        else:
+            task.add_done_callback(lambda _: self._connections.pop(connection, None))
+
+    async def close(self, grace_ms: float) -> None:
+        """Take no new calls; end those that outlast the grace; returns when all is closed."""
+        self._open = False
+        await self.acceptor.close()
+        await self._handlers_ended(grace_ms)
+        connections = list(self._connections)
+        for connection in connections:
+            connection.cancel()
+        await self._handlers_ended(None)
+        for connection in connections:
+            connection.close_soon()
+        if connections:
+            closed = [connection.closed for connection in connections]
+            await asyncio.wait(closed, timeout=_CLOSE_MS / 1_000)
+            for connection in connections:
+                connection.abort()
+            await asyncio.wait(closed)
+
+    async def _handlers_ended(self, timeout_ms: float | None) -> None:
+        tasks = [c.task for c in self._connections if c.task is not None and not c.task.done()]
+        if tasks:
+            await asyncio.wait(tasks, timeout=None if timeout_ms is None else timeout_ms / 1_000)

@@ -1,0 +1,1 @@
+"""Plain TCP and TLS listeners, for Kafka's clients and for other nodes."""

@@ -1,0 +1,220 @@
+"""The sockets of a port for nodes or Kafka's clients, and each connection until its TLS handshake is over.
+
+The loop's own server is not used: it hides handshakes that are under way or have failed, keeps its
+first CAs for ever, and can not take TLS and clear text on one port. The first byte tells those apart.
+
+At a bound the oldest handshake of the address that has the most gives way to the new one. Turning
+the new one away would let strangers who say nothing keep nodes out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import socket
+import time
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from streamlog.adapters.peers.trust import PeerTrust
+from streamlog.adapters.tls.certificates import PeerTls, reason_of
+from streamlog.model.log_limit import LogLimit
+
+HANDSHAKES_MAX: Final = 256
+HANDSHAKES_PER_ADDRESS_MAX: Final = 128
+_ACCEPTS_PER_TURN: Final = 8
+"""Then the loop does other work: a handshake costs it about a millisecond."""
+_ACCEPT_PAUSE_S: Final = 0.1
+TLS_HANDSHAKE: Final = b"\x16"
+"""RFC 8446 §5.1."""
+_BACKLOG: Final = 1_024
+_PORT_ATTEMPTS: Final = 16
+
+_LOG = logging.getLogger(__name__)
+
+
+class Acceptor(ABC):
+    """Invariant: a socket that was accepted belongs to a task here, to a transport, or is closed."""
+
+    def __init__(self, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
+        self._loop = asyncio.get_running_loop()
+        self._sockets: list[socket.socket] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._handshakes: dict[asyncio.Task[None], str] = {}
+        """With the host of each, oldest first."""
+        self._log_limit = LogLimit(time.monotonic)
+
+    async def bind(self, host: str, port: int) -> int:
+        """Listen on every address of the host; returns the port, for 0 one that the system chose.
+
+        Raises OSError with errno, reason and host:port.
+        """
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        try:
+            self._sockets = await _bound(host, port)
+        except socket.gaierror as error:
+            raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, address) from error
+        for bound in self._sockets:
+            self._watch(bound)
+        return int(self._sockets[0].getsockname()[1])
+
+    async def close(self) -> None:
+        """Free the port, and give up the handshakes under way."""
+        sockets, self._sockets = self._sockets, []
+        for bound in sockets:
+            self._loop.remove_reader(bound.fileno())
+            bound.close()
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+
+    @abstractmethod
+    def refused(self, host: str, reason: str) -> None:
+        """Tell the operator."""
+
+    @abstractmethod
+    async def _connect(self, accepted: socket.socket, host: str) -> None:
+        """Detach the socket and give it to a transport; else it is closed. Raises OSError."""
+
+    def _watch(self, bound: socket.socket) -> None:
+        if bound in self._sockets:
+            self._loop.add_reader(bound.fileno(), self._accept, bound)
+
+    def _accept(self, bound: socket.socket) -> None:
+        for _ in range(_ACCEPTS_PER_TURN):
+            try:
+                accepted, (host, *_) = bound.accept()
+            except (BlockingIOError, ConnectionError):
+                return
+            except OSError:  # out of descriptors or memory; the socket stays readable
+                self._loop.remove_reader(bound.fileno())
+                self._loop.call_later(_ACCEPT_PAUSE_S, self._watch, bound)
+                return
+            accepted.setblocking(False)
+            self._make_room(host)
+            task = self._loop.create_task(self._shake_hands(accepted, host))
+            self._tasks.add(task)
+            self._handshakes[task] = host
+            task.add_done_callback(partial(self._over, accepted))
+
+    def _make_room(self, host: str) -> None:
+        counts = Counter(self._handshakes.values())
+        if counts[host] < HANDSHAKES_PER_ADDRESS_MAX:
+            if len(self._handshakes) < HANDSHAKES_MAX:
+                return
+            ((host, _),) = counts.most_common(1)
+        oldest = next(task for task, each in self._handshakes.items() if each == host)
+        del self._handshakes[oldest]
+        oldest.cancel()
+        self.refused(host, "too many handshakes are under way")
+
+    def _over(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        self._handshakes.pop(task, None)
+        accepted.close()
+
+    async def _shake_hands(self, accepted: socket.socket, host: str) -> None:
+        try:
+            async with asyncio.timeout(self._timeout_ms / 1_000):
+                await self._connect(accepted, host)
+        except TimeoutError:
+            self.refused(host, f"no handshake within {self._timeout_ms} ms (handshake.timeout.ms)")
+        except ConnectionError:
+            self.refused(host, "it hung up in the handshake: does it trust this node's CA?")
+        except OSError as error:
+            self.refused(host, reason_of(error))
+        except Exception:
+            _LOG.exception("defect", extra={"peer": host})
+
+    async def _first_byte(self, accepted: socket.socket) -> bytes:
+        """It stays to be read."""
+        readable = asyncio.Event()
+        self._loop.add_reader(accepted.fileno(), readable.set)
+        try:
+            await readable.wait()
+        finally:
+            self._loop.remove_reader(accepted.fileno())
+        return accepted.recv(1, socket.MSG_PEEK)
+
+
+class PeerAcceptor(Acceptor):
+    """Of the port for nodes."""
+
+    def __init__(
+        self,
+        trust: PeerTrust,
+        timeout_ms: int,
+        protocol: Callable[[PeerTls | None], asyncio.Protocol],
+    ) -> None:
+        """`protocol` makes what takes a connection over: one with that TLS, or in clear text."""
+        super().__init__(timeout_ms)
+        self._trust, self._protocol = trust, protocol
+
+    def refused(self, host: str, reason: str) -> None:
+        if self._log_limit.allows(host, reason):
+            _LOG.warning("peer_tls_refused", extra={"peer": host, "reason": reason})
+
+    async def _connect(self, accepted: socket.socket, host: str) -> None:
+        first = None if self._trust.tls is None else await self._first_byte(accepted)
+        if first == b"":
+            return  # a probe of the port
+        tls = self._trust.tls if first == TLS_HANDSHAKE else None
+        if tls is None and self._trust.required:
+            self.refused(host, "it speaks clear text, and peer.tls is required")
+            return
+        protocol = self._protocol(tls)
+        try:
+            await self._loop.connect_accepted_socket(
+                lambda: protocol,
+                socket.socket(fileno=accepted.detach()),
+                ssl=None if tls is None else tls.server,
+            )
+        except asyncio.CancelledError:
+            protocol.connection_lost(None)  # uvloop closes the transport without telling it.
+            raise
+
+
+async def _bound(host: str, port: int) -> list[socket.socket]:
+    """A socket for each address of the host, all on one port."""
+    found = await asyncio.get_running_loop().getaddrinfo(
+        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )
+    places = list(dict.fromkeys((family, target) for family, _, _, _, target in found))
+    for attempt in range(_PORT_ATTEMPTS):
+        sockets: list[socket.socket] = []
+        try:
+            for family, target in places:
+                chosen = sockets[0].getsockname()[1] if sockets else port
+                sockets.append(_socket(family, (target[0], chosen, *target[2:])))
+            return sockets
+        except OSError as error:
+            for opened in sockets:
+                opened.close()
+            # What the system chose for one address may be taken on another.
+            if port or error.errno != errno.EADDRINUSE or attempt == _PORT_ATTEMPTS - 1:
+                raise
+    raise AssertionError("the last attempt returns or raises")
+
+
+def _socket(family: int, target: tuple[object, ...]) -> socket.socket:
+    bound = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            # As gRPC does: the wildcard of IPv6 stands for IPv4 too.
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(target[0] != "::"))
+        bound.setblocking(False)
+        bound.bind(target)
+        bound.listen(_BACKLOG)
+    except BaseException:
+        bound.close()
+        raise
+    return bound

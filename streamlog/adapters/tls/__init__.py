@@ -1,0 +1,1 @@
+"""Loading, checking and reloading the certificates of a node."""

@@ -1,0 +1,396 @@
+"""The certificates of a node: read from their files, checked, held in memory, renewed while it runs.
+
+There are two sets, each replaced as a whole or not at all: one for the other nodes, one for clients.
+Files are replaced one after the other, so a set that does not fit is nothing unusual: the last good
+one stays. `cryptography` is imported where it is used, which spares open nodes its time and memory.
+
+Invariant: a set that is in force completed a handshake with itself when it was loaded. The set
+for clients is also one that gRPC's TLS library can use. Between nodes only `ssl` is used.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import ssl
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from streamlog.adapters.secret_file import read_file, read_secret_file, unusable
+from streamlog.adapters.tls.certificate_hosts import lost_hosts
+from streamlog.model.errors import StreamlogError
+from streamlog.model.key_types import OWN_KEYS_TEXT
+from streamlog.model.node_security import NodeSecurity
+from streamlog.model.settings.address import GRPC_MTLS
+from streamlog.model.settings.node import NodeConfig
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+RELOAD_S: Final = 10.0
+REMINDER_S: Final = 3_600.0
+"""Between two lines of the log about the same trouble."""
+RENEW_BEFORE_MS: Final = 30 * 86_400_000
+RENEW_BEFORE_SHARE: Final = 5
+"""A short-lived certificate is due in this last part of its life; tools renew in the last third."""
+_UNKNOWN_CA: Final = range(18, 22)
+"""OpenSSL has four codes for it, and words such as "self-signed certificate in certificate chain"."""
+_NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
+_LISTENER: Final = ("tls.cert.file", "tls.key.file", "tls.ca.file")
+_PEER: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
+_HTTPS: Final = ("--https-cert-file", "--https-key-file", "")
+"""The settings or options that name the certificate, the key and the CAs of a set."""
+_ABOUT_THE_KEY: Final = re.compile("key too small|signature algorithm|shared cipher|curve")
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class KeyPair:
+    """A certificate with its key, and the CAs of those like it; all in PEM."""
+
+    chain: bytes = field(repr=False)
+    key: bytes = field(repr=False)
+    ca: bytes = field(repr=False)
+    """Empty: the system's."""
+    expires_at_ms: int
+    """Of the certificate or of an issuer, whichever comes first; Unix milliseconds."""
+    renew_at_ms: int
+
+    @property
+    def is_due(self) -> bool:
+        """It should have been renewed by now."""
+        return time.time() * 1_000 >= self.renew_at_ms
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerTls(KeyPair):
+    """For clients and operators."""
+
+    client_ca: bytes = field(repr=False)
+    context: ssl.SSLContext = field(compare=False)
+    """Of a server that asks for no certificate."""
+    mutual: ssl.SSLContext = field(compare=False)
+    """Of one that demands a certificate of `client_ca`."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerTls(KeyPair):
+    """For mutual TLS 1.3 between nodes."""
+
+    node_id: int
+    server: ssl.SSLContext = field(compare=False)
+    client: ssl.SSLContext = field(compare=False)
+
+
+Tls = TypeVar("Tls", ListenerTls, PeerTls)
+
+
+class Certificates:
+    """The sets in force; None where the settings ask for none. Any thread may read them."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        """Blocks. Raises StreamlogError(INVALID_CONFIG) with the file and what is wrong with it."""
+        self._config = config
+        self.peer = _load_own_peer_tls(config) if config.peer_tls != "off" else None
+        self.listener = load_listener_tls(config) if config.tls_cert_file else None
+        self._asked = asyncio.Event()
+        self._told: dict[tuple[str, str], tuple[str, float]] = {}
+        """By event and setting: what the log last said, and when."""
+
+    def for_listeners(self) -> ListenerTls:
+        """Settings that ask for TLS on a listener have it."""
+        assert self.listener is not None
+        return self.listener
+
+    def describe(self) -> NodeSecurity:
+        """For operators."""
+        held = [each for each in (self.peer, self.listener) if each is not None]
+        return NodeSecurity(
+            self._config.peer_tls,
+            self._config.authentication,
+            {each.name: each.protocol for each in self._config.client_listeners},
+            min((each.expires_at_ms for each in held), default=0),
+            any(each.is_due for each in held),
+        )
+
+    def reload_soon(self) -> None:
+        """End the pause of `keep_current`."""
+        self._told.clear()
+        self._asked.set()
+
+    async def keep_current(self, looked: Callable[[], None]) -> None:
+        """Reload now and then, and call back each time; until it is cancelled."""
+        while True:
+            self._asked.clear()
+            await self.reload()
+            looked()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RELOAD_S):
+                    await self._asked.wait()
+
+    async def reload(self) -> None:
+        """Take over each set that changed and is good."""
+        if self.peer is not None:
+            self.peer = await self._renewed("peer.cert.file", self.peer, _load_own_peer_tls)
+        if self.listener is not None:
+            self.listener = await self._renewed("tls.cert.file", self.listener, self._next_listener)
+
+    def _next_listener(self, config: NodeConfig) -> ListenerTls:
+        """Load the set for clients, and refuse one that would lock them out. This blocks."""
+        held, found = self.for_listeners(), load_listener_tls(config)
+        if found != held and (lost := lost_hosts(config, held, found)):
+            why = (
+                f"is not valid for the advertised host {' or '.join(lost)}, so clients would refuse"
+                " it. Issue a certificate that includes the host, or restart the node to use this one"
+            )
+            raise unusable("tls.cert.file", config.tls_cert_file, why)
+        return found
+
+    async def _renewed(self, key: str, held: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
+        try:
+            found = await asyncio.to_thread(load, self._config)
+        except StreamlogError as error:
+            found = held
+            if self._is_news("refused", key, error.message):
+                _LOG.error("certificate_reload_failed", extra={"reason": error.message})
+        expires = _moment(found.expires_at_ms)
+        if found != held:
+            held = found
+            _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expires})
+        if held.is_due and self._is_news("expiring", key, expires):
+            _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expires})
+        return held
+
+    def _is_news(self, event: str, key: str, text: str) -> bool:
+        before, told_s = self._told.get((event, key), ("", 0.0))
+        if text == before and time.monotonic() - told_s < REMINDER_S:
+            return False
+        self._told[event, key] = text, time.monotonic()
+        return True
+
+
+def node_named(uris: Iterable[str]) -> int | None:
+    """The node of a certificate with these URIs; None unless they name exactly one."""
+    named = {int(match[1]) for uri in uris if (match := _NODE_URI.fullmatch(uri))}
+    return named.pop() if len(named) == 1 else None
+
+
+def load_listener_tls(config: NodeConfig) -> ListenerTls:
+    """Of the settings tls.*. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
+    from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
+
+    files = _Files(_LISTENER, config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
+    if problem := chain_problem(files.chain, files.cas):
+        raise files.unusable(problem)
+    server = files.tried_server_context()
+    client_cas = _certificates("tls.client.ca.file", config.tls_client_ca_file)
+    if any(each.protocol == GRPC_MTLS for each in config.client_listeners):
+        for problem in filter(None, map(authority_problem, client_cas)):
+            raise unusable("tls.client.ca.file", config.tls_client_ca_file, problem)
+    mutual = files.context(ssl.PROTOCOL_TLS_SERVER, client_cas)
+    mutual.verify_mode, mutual.num_tickets = ssl.CERT_REQUIRED, 0
+    mutual.options |= ssl.OP_NO_TICKET
+    return ListenerTls(*files.key_pair(), _pem(client_cas), server, mutual)
+
+
+def load_https(cert_file: str, key_file: str) -> tuple[KeyPair, ssl.SSLContext]:
+    """Read the certificate of the console or the SQS gateway, and return it with a server's context.
+
+    This blocks. Raises StreamlogError(INVALID_CONFIG).
+    """
+    files = _Files(_HTTPS, cert_file, key_file, "")
+    return KeyPair(*files.key_pair()), files.tried_server_context()
+
+
+def certificate_problems(config: NodeConfig) -> list[str]:
+    """Return the reasons for which a node would refuse its certificates. This blocks.
+
+    A set with a file that cannot be read as PEM at all is left out. The caller checks each file.
+    """
+    problems = []
+    for keys, load, is_used in (
+        (_PEER, _load_own_peer_tls, config.peer_tls != "off"),
+        ((*_LISTENER, "tls.client.ca.file"), load_listener_tls, config.tls_cert_file),
+    ):
+        if is_used and all(_looks_like_pem(key, config[key]) for key in keys if config[key]):
+            try:
+                load(config)
+            except StreamlogError as error:
+                problems.append(error.message)
+    return problems
+
+
+def _looks_like_pem(key: str, path: str) -> bool:
+    try:
+        if key.endswith(".key.file"):
+            return b"PRIVATE KEY-----" in read_secret_file(key, path)
+        return b"CERTIFICATE-----" in read_file(key, path)
+    except StreamlogError:
+        return False
+
+
+def load_peer_tls(config: NodeConfig) -> PeerTls:
+    """Of the settings peer.*, for any node id. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
+    files = _Files(_PEER, config.peer_cert_file, config.peer_key_file, config.peer_ca_file)
+    node_id = node_named(_uris(files.chain[0]))
+    if node_id is None:
+        raise files.unusable(
+            "is not the certificate of a node, which has one URI streamlog:node:N among its subject"
+            " alternative names; `streamlog certs init` makes such"
+        )
+    server, client = files.context(ssl.PROTOCOL_TLS_SERVER), files.context(ssl.PROTOCOL_TLS_CLIENT)
+    for context in (server, client):
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.verify_mode = ssl.CERT_REQUIRED
+    server.num_tickets = 0  # a resumed session shows no certificate that could have expired
+    files.try_handshake(server, client)
+    return PeerTls(*files.key_pair(), node_id, server, client)
+
+
+def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
+    tls = load_peer_tls(config)
+    if tls.node_id != config.node_id:
+        why = f"is the certificate of node {tls.node_id}, and node.id is {config.node_id}"
+        raise unusable("peer.cert.file", config.peer_cert_file, why)
+    return tls
+
+
+def reason_of(error: OSError) -> str:
+    """What OpenSSL or the system has to say, without the places in their sources."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        unknown_ca = error.verify_code in _UNKNOWN_CA
+        return (
+            "the certificate is of a CA that is not trusted" if unknown_ca else error.verify_message
+        )
+    if isinstance(error, ssl.SSLError) and error.reason:
+        return error.reason.lower().replace("_", " ")
+    return str(error)
+
+
+class _Files:
+    """The files of one set, read. Everything here raises StreamlogError(INVALID_CONFIG)."""
+
+    def __init__(
+        self, settings: tuple[str, str, str], cert_file: str, key_file: str, ca_file: str
+    ) -> None:
+        self._cert_setting, key_setting, ca_setting = settings
+        self._cert_file, self._key_file, self._ca_file = cert_file, key_file, ca_file
+        self.chain = _certificates(self._cert_setting, cert_file)
+        self._key = read_secret_file(key_setting, key_file)
+        self.cas = _certificates(ca_setting, ca_file)
+        if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
+            why = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
+            raise unusable(key_setting, key_file, why)
+        begins_ms, ends_ms = _validity_ms(self.chain[0])
+        if time.time() * 1_000 > ends_ms:
+            raise self.unusable(f"expired at {_moment(ends_ms)}: `streamlog certs renew` renews it")
+        if time.time() * 1_000 < begins_ms:
+            raise self.unusable(f"is not valid before {_moment(begins_ms)}: is the clock right?")
+
+    def unusable(self, why: str) -> StreamlogError:
+        return unusable(self._cert_setting, self._cert_file, why)
+
+    def _refused_by_ssl(self, what: str, error: OSError) -> StreamlogError:
+        if _ABOUT_THE_KEY.search(reason := reason_of(error)):
+            reason += f"; the supported key types are {OWN_KEYS_TEXT}"
+        return self.unusable(f"{what}: {reason}")
+
+    def key_pair(self) -> tuple[bytes, bytes, bytes, int, int]:
+        """The fields of `KeyPair`."""
+        spans = [_validity_ms(each) for each in self.chain]
+        if roots := [_validity_ms(ca) for ca in self.cas if ca.subject == self.chain[-1].issuer]:
+            spans.append(max(roots, key=lambda span: span[1]))
+        begins_ms, ends_ms = min(spans, key=lambda span: span[1])
+        ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_BEFORE_SHARE)
+        return _pem(self.chain), self._key, _pem(self.cas), ends_ms, ends_ms - ahead_ms
+
+    def context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
+        cas = self.cas if cas is None else cas
+        context = ssl.SSLContext(side)
+        context.check_hostname = False
+        context.verify_flags |= (
+            ssl.VERIFY_X509_PARTIAL_CHAIN
+        )  # an intermediate CA may be the anchor
+        try:
+            # `ssl` takes no key from memory. Should the files change in between, the next reload
+            # finds them changed. Without a password it would ask the terminal for one.
+            context.load_cert_chain(self._cert_file, self._key_file, password=b"")
+            if cas:
+                context.load_verify_locations(cadata=_pem(cas).decode())
+        except OSError as error:
+            what = f"does not go with the key in {self._key_file}"
+            if reason_of(error).endswith(("too small", "too weak")):
+                what = "is too weak for TLS"
+            raise self._refused_by_ssl(what, error) from error
+        return context
+
+    def tried_server_context(self) -> ssl.SSLContext:
+        """Return the context of a server that asks for no certificate, after a trial handshake."""
+        server = self.context(ssl.PROTOCOL_TLS_SERVER)
+        # Without CAs the trial trusts the certificate itself, which still checks its usages.
+        self.try_handshake(server, self.context(ssl.PROTOCOL_TLS_CLIENT, self.cas or self.chain))
+        return server
+
+    def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+        """What others would refuse is found here: the wrong CA, a missing link, the wrong usage."""
+        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        ends = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
+        try:
+            for end in ends * 3:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+        except ssl.SSLError as error:
+            trusting = f" with the CAs of {self._ca_file}" if self._ca_file else ""
+            raise self._refused_by_ssl(f"fails a handshake{trusting}", error) from error
+
+
+def _certificates(key: str, path: str) -> list[x509.Certificate]:
+    from cryptography import x509
+
+    if not path:
+        return []
+    content = read_file(key, path)
+    try:
+        found = x509.load_pem_x509_certificates(content)
+        for each in found:
+            _ = each.subject, each.issuer, _validity_ms(each)  # they are parsed when first used
+    except (ValueError, TypeError, KeyError, x509.InvalidVersion) as error:
+        swapped = ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
+        raise unusable(key, path, f"is not a certificate in PEM{swapped}") from error
+    return found
+
+
+def _uris(certificate: x509.Certificate) -> list[str]:
+    from cryptography import x509
+
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    except (
+        x509.ExtensionNotFound,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+        ValueError,
+    ):
+        return []
+    return names.value.get_values_for_type(x509.UniformResourceIdentifier)
+
+
+def _pem(certificates: Iterable[x509.Certificate]) -> bytes:
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
+
+
+def _validity_ms(certificate: x509.Certificate) -> tuple[int, int]:
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return int(begins.timestamp()) * 1_000, int(ends.timestamp()) * 1_000
+
+
+def _moment(unix_ms: int) -> str:
+    return datetime.fromtimestamp(unix_ms // 1_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,0 +1,440 @@
+"""TLS on the port for nodes: who gets in, who is believed, and what changes while a node runs.
+
+That calls keep their promises with TLS is in test_grpc_network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shutil
+import ssl
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, suppress
+from datetime import timedelta
+from itertools import product
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import uvloop
+
+from replication.ports import Call, CallFailed, ClientStream, ServerStream, Service, StatusCode
+from replication.v1 import peer_service_pb2 as pb
+from streamlog.adapters.grpc.client import ask
+from streamlog.adapters.network import NodeAndClientListener, NodeNetwork
+from streamlog.adapters.peers import client as peer_client
+from streamlog.adapters.peers import server as peer_server
+from streamlog.adapters.peers import trust as peer_trust
+from streamlog.adapters.peers.endpoints import ENDPOINT, OPENING_MAX, SERVICE
+from streamlog.adapters.peers.frames import SERVER_PREFACE, client_preface
+from streamlog.adapters.tcp import acceptor as peer_acceptor
+from streamlog.cli.certs import authority, directory
+from streamlog.client.connections import grpc_transport
+from streamlog.cluster import calls
+from streamlog.model import log_limit
+from streamlog.model.settings.node import NodeConfig
+
+pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
+
+PATIENCE_S = 60
+PATIENCE_MS = PATIENCE_S * 1_000
+HOST = "127.0.0.1"
+WHO, ECHO = f"/{calls.SERVICE}/Who", f"/{calls.SERVICE}/Echo"
+MODES = ("off", "optional", "required")
+NO_NODES = {
+    "another cluster": "the certificate is of a CA that is not trusted",
+    "expired": "certificate has expired",
+    "client": "the certificate is of a CA that is not trusted",
+    "listener": "the certificate is of a CA that is not trusted",
+    "no node id": "the certificate of 'commonName=somebody' has no URI streamlog:node:N",
+}
+"""Certificates, with what the log says of each."""
+
+
+class Node:
+    """A network that listens."""
+
+    listener: NodeAndClientListener
+
+    def __init__(self, config: NodeConfig, undo: AsyncExitStack) -> None:
+        self.network, self._undo = NodeNetwork(config), undo
+
+    async def listen(self, address: str = f"{HOST}:0") -> None:
+        async def who(call: Call, _request: bytes) -> bytes:
+            return str(call.principal).encode()
+
+        async def echo(stream: ServerStream) -> None:
+            while (message := await stream.receive()) is not None:
+                await stream.send(message)
+
+        unary = {"Who": who, "DescribeNode": who}
+        service = Service(calls.SERVICE, unary, {"Echo": echo}, nodes_only=True)
+        listener = await self.network.listen(address, [service])
+        assert isinstance(listener, NodeAndClientListener)
+        self._undo.push_async_callback(listener.close, 0)
+        self.listener = listener
+
+    async def call(self, other: Node, node_id: int | None = None, method: str = WHO) -> str:
+        """Who the other one takes this one for."""
+        channel = self.network.connect(other.listener.address, node_id)
+        try:
+            return (await channel.unary(method, b"", PATIENCE_MS)).decode()
+        finally:
+            await channel.close()
+
+    async def stream_to(self, other: Node) -> ClientStream:
+        channel = self.network.connect(other.listener.address)
+        self._undo.push_async_callback(channel.close)
+        stream = channel.stream(ECHO)
+        assert await lives(stream)
+        return stream
+
+    async def reload(self) -> None:
+        await self.network.certificates.reload()
+        self.network.trust.review()
+
+    async def connection(self, sent: bytes = b"", **options: Any) -> asyncio.StreamReader:
+        """To its port for nodes, not by a node."""
+        reader, writer = await asyncio.open_connection(HOST, self.listener.bound.port, **options)
+        self._undo.callback(lambda: None if writer.is_closing() else writer.transport.abort())
+        writer.write(sent)
+        return reader
+
+    async def serves(self, context: ssl.SSLContext | None) -> bool:
+        """It begins a call for such a caller."""
+        with suppress(OSError):
+            preface = client_preface(self.listener.bound.listener_id, ECHO)
+            return await answer(await self.connection(preface, ssl=context)) == SERVER_PREFACE
+        return False
+
+
+class World:
+    """Certificates, nodes, and their log."""
+
+    def __init__(self, root: Path, undo: AsyncExitStack, log: pytest.LogCaptureFixture) -> None:
+        self.root, self.undo, self._log = root, undo, log
+        directory.init(root, {1: [HOST], 2: [HOST], 3: ["elsewhere.test"]}, ["admin"])
+
+    async def node(self, node_id: int, address: str = f"{HOST}:0", **settings: Any) -> Node:
+        usual: dict[str, Any] = {
+            "certs_dir": f"{self.root}/node-{node_id}",
+            "handshake_timeout_ms": 120_000,
+        }
+        node = Node(NodeConfig(node_id=node_id, **usual | settings), self.undo)
+        await node.listen(address)
+        return node
+
+    def context(self, kind: str, side: int = ssl.PROTOCOL_TLS_CLIENT) -> ssl.SSLContext:
+        """With such a certificate; it trusts anybody."""
+        context = ssl.SSLContext(side)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        kept = {"node": "node-2/peer", "client": "client-admin/client", "listener": "node-2/server"}
+        stem = self.root / kept.get(kind, "made")
+        if kind not in kept:
+            foreign = kind == "another cluster"
+            pair = authority.issue(
+                authority.make_ca() if foreign else directory.load_ca(self.root, "peer-ca"),
+                "somebody",
+                authority.PEER,
+                node_id=None if kind == "no node id" else 2,
+                validity=timedelta(days=-1 if kind == "expired" else 1),
+            )
+            directory.write_pair(stem, pair)
+        if kind != "none":
+            context.load_cert_chain(stem.with_suffix(".crt"), stem.with_suffix(".key"))
+        return context
+
+    def reasons(self, event: str = "peer_tls_refused") -> list[str]:
+        return [vars(each)["reason"] for each in self._log.records if each.getMessage() == event]
+
+    async def logs(self, words: str, event: str = "peer_tls_refused") -> None:
+        await until(lambda: bool(self.reasons(event)))
+        assert any(words in reason for reason in self.reasons(event)), self.reasons(event)
+
+
+@pytest.fixture(params=[uvloop.EventLoopPolicy, asyncio.DefaultEventLoopPolicy], scope="module")
+def event_loop_policy(request: pytest.FixtureRequest) -> Any:
+    """What pytest-asyncio takes the loop of each test from."""
+    return request.param()
+
+
+@pytest.fixture
+async def world(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    """Patient with a slow machine. However connections end, the loop has no error to report."""
+    options = (("grpc.min_reconnect_backoff_ms", PATIENCE_MS), *grpc_transport.CHANNEL_OPTIONS)
+    monkeypatch.setattr(grpc_transport, "CHANNEL_OPTIONS", options)
+    monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(log_limit, "LOG_WINDOW_S", 10 * PATIENCE_S)
+    caplog.set_level(logging.INFO, "streamlog.adapters")
+    errors: list[object] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+    async with AsyncExitStack() as undo:
+        yield World(tmp_path / "certs", undo, caplog)
+    await asyncio.sleep(0.01)
+    assert errors == []
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    async with asyncio.timeout(PATIENCE_S):
+        while not condition():
+            await asyncio.sleep(0.002)
+
+
+async def answer(reader: asyncio.StreamReader) -> bytes:
+    """What comes first; nothing: the connection ended."""
+    async with asyncio.timeout(PATIENCE_S):
+        with suppress(OSError):
+            return await reader.read(100)
+    return b""
+
+
+async def lives(stream: ClientStream) -> bool:
+    with suppress(CallFailed):
+        await stream.send(b"x")
+        return await asyncio.wait_for(stream.receive(), PATIENCE_S) == b"x"
+    return False
+
+
+async def test_every_mixed_state_of_a_rolling_change(world: World) -> None:
+    """Whatever each bind speaks: TLS where both have it, and no way between off and required."""
+    states = list(product(MODES, ("grpc", "grpc-tls")))
+    nodes = [await world.node(1, peer_tls=mode, bind_protocol=bind) for mode, bind in states]
+    for ((here, _), caller), ((there, _), called) in product(
+        zip(states, nodes, strict=True), repeat=2
+    ):
+        if {here, there} == {"off", "required"}:
+            with pytest.raises(CallFailed, match=f"peer.tls is {there} there and {here} here"):
+                await caller.call(called)
+        else:
+            assert await caller.call(called) == ("Node" if "off" in {here, there} else "Node:1")
+
+
+async def test_a_node_is_found_again_after_each_step(world: World) -> None:
+    """What was remembered of it is of no use after its restart, forwards or back."""
+    caller, called = await world.node(1, peer_tls="optional"), await world.node(2, certs_dir="")
+    assert await caller.call(called) == "Node"
+    for bind in ("grpc", "grpc-tls", "grpc"):
+        await called.listener.close(0)
+        called = await world.node(2, called.listener.address, bind_protocol=bind)
+        assert await caller.call(called, 2) == "Node:1"
+
+
+async def test_a_blank_node_has_the_port_too(world: World) -> None:
+    """It has no service of Raft yet, and must be reached to form a cluster."""
+    caller = await world.node(1)
+    blank = await caller.network.listen(f"{HOST}:0", [])
+    world.undo.push_async_callback(blank.close, 0)
+    channel = caller.network.connect(blank.address)
+    with pytest.raises(CallFailed, match="there is no method"):
+        await channel.unary(WHO, b"", PATIENCE_MS)
+    await channel.close()
+
+
+@pytest.mark.parametrize("kind", [*NO_NODES, "none"])
+async def test_only_a_node_certificate_gets_in(world: World, kind: str) -> None:
+    """The log says what is wrong with the others."""
+    node = await world.node(1)
+    assert not await node.serves(world.context(kind))
+    await world.logs(NO_NODES.get(kind, "did not return a certificate"))
+    assert await node.serves(world.context("node"))
+
+
+async def test_clear_text_and_older_tls_are_refused(world: World) -> None:
+    """Though the caller knows all else."""
+    node, older = await world.node(1), world.context("node")
+    older.maximum_version = ssl.TLSVersion.TLSv1_2
+    assert not await node.serves(older)
+    await world.logs("unsupported protocol")
+    assert not await node.serves(None)
+    await world.logs("it speaks clear text, and peer.tls is required")
+
+
+@pytest.mark.parametrize("kind", NO_NODES)
+async def test_nothing_is_sent_to_who_is_no_node(world: World, kind: str) -> None:
+    """PeerEndpoint may tell any port."""
+    received = []
+
+    class Hearing(asyncio.Protocol):
+        def data_received(self, data: bytes) -> None:
+            received.append(data)
+
+    context = world.context(kind, ssl.PROTOCOL_TLS_SERVER)
+    server = await asyncio.get_running_loop().create_server(Hearing, HOST, 0, ssl=context)
+    world.undo.callback(server.close)
+    caller, called = await world.node(1), await world.node(2)
+    called.listener.bound.port = server.sockets[0].getsockname()[1]
+    with pytest.raises(CallFailed, match=f"UNAVAILABLE.*{NO_NODES[kind]}"):
+        await caller.call(called)
+    await world.logs(NO_NODES[kind])
+    assert received == []
+
+
+async def test_the_node_that_answers_must_be_the_one_that_was_meant(world: World) -> None:
+    """Another node at its address could vote for it."""
+    caller, called = await world.node(1), await world.node(2)
+    with pytest.raises(
+        CallFailed, match="node 3 was called, and the certificate is that of node 2"
+    ):
+        await caller.call(called, 3)
+    assert await caller.call(called, 2) == "Node:1"
+
+
+async def test_no_fallback_after_a_refused_certificate(world: World, tmp_path: Path) -> None:
+    """Both would take clear text. One has a certificate of a CA that the other does not know."""
+    behind = shutil.copytree(world.root / "node-1", tmp_path / "behind")
+    directory.trust_new_cas(world.root)
+    directory.reissue_by_new_cas(world.root)
+    one = await world.node(1, certs_dir=str(behind), peer_tls="optional", bind_protocol="grpc")
+    two = await world.node(2, peer_tls="optional", bind_protocol="grpc")
+    for _ in range(3):
+        with pytest.raises(
+            CallFailed, match=r"peer\.ca\.file: the certificate is of a CA that is not trusted"
+        ):
+            await one.call(two)
+        with pytest.raises(CallFailed, match="its log says why"):
+            await two.call(one)
+
+
+async def test_a_bind_that_can_not_be_verified_is_named(world: World) -> None:
+    """Its certificate is for another host, or the caller has no CA yet."""
+    for caller, node_id in ((await world.node(1), 3), (await world.node(1, certs_dir=""), 2)):
+        with pytest.raises(CallFailed, match=r"not for that host, or not of tls\.ca\.file"):
+            await caller.call(await world.node(node_id, peer_tls="optional"))
+
+
+async def test_a_removed_node_can_only_learn_that_it_is(world: World) -> None:
+    """Its streams end, it begins no others, and it is not called."""
+    node, removed = await world.node(1), await world.node(2)
+    stream = await removed.stream_to(node)
+    node.network.trust.is_removed = {2}.__contains__
+    await node.reload()
+    assert not await lives(stream)
+    for caller, called in ((removed, node), (node, removed)):
+        with pytest.raises(CallFailed, match="node 2, which was removed"):
+            await caller.call(called)
+    assert await removed.call(node, method=f"/{calls.SERVICE}/DescribeNode") == "Node:2"
+
+
+async def test_strangers_can_not_make_a_closed_node_unready(world: World) -> None:
+    """By telling it that its port can not be reached."""
+    node = await world.node(1)
+    request = pb.PeerEndpointRequest(unreachable_port=node.listener.bound.port).SerializeToString()
+    ca = node.network.certificates.for_listeners().ca
+    await ask(node.listener.address, f"/{SERVICE}/{ENDPOINT}", request, PATIENCE_MS, ca)
+    assert node.network.unreachable_port is None
+
+
+async def test_a_known_node_is_reached_while_its_bind_is_not(world: World) -> None:
+    """As when clients have taken all of its connections."""
+    caller, called = await world.node(1), await world.node(2)
+    await caller.call(called)
+    await called.listener._public.close(0)
+    caller.network._endpoints.forget(called.listener.address)
+    assert await caller.call(called) == "Node:1"
+
+
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
+async def test_a_handshake_has_its_time(world: World, sent: bytes) -> None:
+    """One that never begins, and one that stalls."""
+    node = await world.node(1, handshake_timeout_ms=100)
+    assert await answer(await node.connection(sent)) == b""
+    await world.logs("no handshake within 100 ms")
+
+
+@pytest.mark.parametrize("bound", ["HANDSHAKES_MAX", "HANDSHAKES_PER_ADDRESS_MAX"])
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
+async def test_stalled_handshakes_give_way_to_nodes(
+    world: World, monkeypatch: pytest.MonkeyPatch, bound: str, sent: bytes
+) -> None:
+    """The oldest of the address that has the most; they take no place of a stream."""
+    monkeypatch.setattr(peer_acceptor, bound, 4)
+    monkeypatch.setattr(peer_server, "STREAMS_MAX", 2)
+    node, caller = await world.node(1), await world.node(2)
+    stream = await caller.stream_to(node)
+    slow = await node.connection(local_addr=("127.0.0.2", 0))
+    stalled = [await node.connection(sent) for _ in range(12)]
+    assert [await answer(each) for each in stalled[:8]] == [b""] * 8
+    assert await caller.call(node) == "Node:2"
+    assert await lives(stream)
+    assert not slow.at_eof()
+    assert world.reasons() == ["too many handshakes are under way"]
+
+
+async def test_a_burst_of_calls_takes_turns(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As when many subscribers start: a node does not crowd its own handshakes out."""
+    monkeypatch.setattr(peer_acceptor, "HANDSHAKES_PER_ADDRESS_MAX", 3 * OPENING_MAX)
+    caller, called = await world.node(1), await world.node(2)
+    await caller.call(called)
+    await asyncio.gather(*(caller.call(called) for _ in range(80)))
+    assert world.reasons() == []
+
+
+async def test_refusals_do_not_fill_the_log(world: World) -> None:
+    """Neither from one address nor from many."""
+    node = await world.node(1)
+    for host in (*[1] * 5, *range(2, 2 * log_limit.LOG_LINES_MAX)):
+        await answer(await node.connection(b"GET", local_addr=(f"127.0.0.{host}", 0)))
+        assert len(world.reasons()) == min(host, log_limit.LOG_LINES_MAX)
+
+
+async def test_a_stream_too_many_is_told_so(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both ends close at once: uvloop reports an error for an abort during the shutdown of TLS."""
+    monkeypatch.setattr(peer_server, "STREAMS_MAX", 0)
+    with pytest.raises(CallFailed) as caught:
+        await (await world.node(1)).call(await world.node(2))
+    assert caught.value.code in {StatusCode.RESOURCE_EXHAUSTED, StatusCode.UNAVAILABLE}
+
+
+async def test_connections_that_end_in_order_leave_nothing(world: World) -> None:
+    """Neither end keeps what it knew of their certificates."""
+    caller, called = await world.node(1), await world.node(2)
+    for _ in range(5):
+        stream = await caller.stream_to(called)
+        await stream.done_sending()
+        assert await stream.receive() is None
+    await until(lambda: not (caller.network.trust._verified or called.network.trust._verified))
+
+
+async def test_certificates_and_cas_change_without_a_restart(world: World) -> None:
+    """Node by node. Streams stand until their CA is dropped; then the old key is of no use."""
+    one, two = await world.node(1), await world.node(2)
+    streams, old = [await one.stream_to(two), await two.stream_to(one)], world.context("node")
+    for step in (directory.renew, directory.trust_new_cas, directory.reissue_by_new_cas):
+        step(world.root)
+        for node in (one, two):
+            await node.reload()
+            node.network._endpoints.known.clear()
+            node.network._endpoints.last.clear()
+            assert (await one.call(two), await two.call(one)) == ("Node:1", "Node:2")
+            assert [await lives(each) for each in streams] == [True, True]
+    assert await one.serves(old)
+    directory.drop_old_cas(world.root)
+    await one.reload()
+    assert [await lives(each) for each in streams] == [False, False]
+    await world.logs("a CA was taken out", "peer_connection_ended")
+    assert not await one.serves(old)
+    assert (await one.call(two), await two.call(one)) == ("Node:1", "Node:2")
+
+
+async def test_a_connection_ends_with_its_certificate(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One that was made after the renewal stays."""
+    node = await world.node(1)
+    directory.renew(world.root, timedelta(days=1))
+    caller = await world.node(2)
+    before = await caller.stream_to(node)
+    directory.renew(world.root)
+    await caller.reload()
+    after = await caller.stream_to(node)
+    later = SimpleNamespace(time=lambda: time.time() + 2 * 86_400, monotonic=time.monotonic)
+    monkeypatch.setattr(peer_trust, "time", later)
+    await node.reload()
+    assert (await lives(before), await lives(after)) == (False, True)

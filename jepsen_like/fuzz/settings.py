@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number, mutate_text
 from jepsen_like.fuzz.runner import Check
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.node.resolved_settings import resolve
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.quantity import parse_quantity, quantity_text

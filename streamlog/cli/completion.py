@@ -14,9 +14,9 @@ from typing import Annotated, Final
 import typer
 
 from streamlog.cli import profiles
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.names import groups_of, queues_of, topics_of
 from streamlog.cli.target import Target, resolve_target
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
 Names = Callable[[Target], Awaitable[list[str]]]

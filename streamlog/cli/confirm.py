@@ -7,8 +7,8 @@ import sys
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.output import echo
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 async def confirm(question: str, *, yes: bool) -> None:

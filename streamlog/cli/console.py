@@ -12,9 +12,9 @@ import typer
 from streamlog.cli import security
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_profiles
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, resolve_target
 from streamlog.cli.web.endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Security

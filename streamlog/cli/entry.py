@@ -31,7 +31,7 @@ def main() -> None:
             raise
         sys.exit(f"error: the command line needs {missing}, which is not installed. {INSTALL}")
     except KeyboardInterrupt:  # before `main` could say so itself
-        from streamlog.cli.failure import EXIT_INTERRUPTED
+        from streamlog.model.command_failure import EXIT_INTERRUPTED
 
         sys.exit(EXIT_INTERRUPTED)
     run()

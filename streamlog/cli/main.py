@@ -15,16 +15,15 @@ from typing import Annotated, Final, cast
 
 import typer
 
-from streamlog.cli.failure import (
+from streamlog.cli.output import echo
+from streamlog.cli.streams import abandon_output, have_streams
+from streamlog.model.command_failure import (
     EXIT_CLOSED_PIPE,
     EXIT_FAILED,
     EXIT_INTERRUPTED,
     EXIT_USAGE,
     CommandFailed,
-    abandon_output,
-    have_streams,
 )
-from streamlog.cli.output import echo
 from streamlog.model.redaction import redact_urls
 from streamlog.model.version import SOFTWARE
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX
 from streamlog.cli.remote import policy
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import Place
 
 if TYPE_CHECKING:

@@ -13,10 +13,10 @@ from streamlog.cli import profiles, security
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import Yes
 from streamlog.cli.output import Cell, Output, OutputOption, say, show, table
 from streamlog.cli.target import parse_addresses, resolve_target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 Name = Annotated[
     str,

@@ -22,9 +22,9 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.security import MEANINGS
 from streamlog.cli.toml_files import read_toml
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.small_files import UnusableFile
 
 SECURITY_KEYS: Final = tuple(MEANINGS)

@@ -15,9 +15,9 @@ import typer
 
 from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.names import groups_of, hint, queues_of, topics_of
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, Target, resolve_target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClientError

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Security

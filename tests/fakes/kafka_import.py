@@ -11,10 +11,10 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 from typer.testing import CliRunner
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
 from streamlog.client import GroupUnknown, TopicPartition, TopicUnknown
 from streamlog.client.sync import Client
+from streamlog.model.command_failure import CommandFailed
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENCE_S, PATIENT

@@ -3,9 +3,9 @@
 import json
 from dataclasses import dataclass, field
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.records.input_options import InputOptions
 from streamlog.cli.records.parser import LineUnreadable, ParsedRecord
+from streamlog.model.command_failure import CommandFailed
 
 
 @dataclass

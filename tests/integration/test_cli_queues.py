@@ -11,9 +11,9 @@ from uuid import uuid4
 import pytest
 from typer.testing import CliRunner
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
 from streamlog.client.sync import Client
+from streamlog.model.command_failure import CommandFailed
 from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
 from tests.fakes.node_processes import until
 

@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
 from streamlog.client.sync import Admin, Producer
+from streamlog.model.command_failure import CommandFailed
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 from tests.fakes.patience import PATIENT
 

@@ -17,7 +17,6 @@ from typer.testing import CliRunner
 
 from streamlog.cli.certs import directory, files
 from streamlog.cli.doctor import bundle
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
 from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
@@ -30,6 +29,7 @@ from streamlog.client import (
     TopicPartition,
 )
 from streamlog.client.sync import Client
+from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.doctor.survey import Survey
 from tests.fakes.cli_shell import dev
 from tests.fakes.doctor_commands import proves

@@ -7,8 +7,8 @@ from typing import Annotated, Final
 import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.model.access.entries import ANY, OPERATIONS, ROLE, USER, Acl, Operation, ResourceType
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 Resource = tuple[ResourceType, str]
 

@@ -11,11 +11,11 @@ import typer
 from streamlog.cli.access.new_secret import NewSecret
 from streamlog.cli.access.rows import KINDS, row_of
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.output import Output, echo, say
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import AccessEntry
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin

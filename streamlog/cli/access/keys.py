@@ -15,11 +15,11 @@ from streamlog.cli.access.new_secret import NewSecret, SaveTo
 from streamlog.cli.access.rows import only, row_of
 from streamlog.cli.access.users import UserName
 from streamlog.cli.command import Command, Group
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import DryRun, Yes
 from streamlog.cli.output import Output, OutputOption, show
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, ApiKey, new_api_key
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
 
 if TYPE_CHECKING:

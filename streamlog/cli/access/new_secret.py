@@ -14,7 +14,7 @@ from typing import Annotated
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 SaveTo = Annotated[
     Path | None,

@@ -9,11 +9,11 @@ import typer
 from streamlog.cli.access.changes import altering, change
 from streamlog.cli.access.rows import only, row_of
 from streamlog.cli.command import Command, Group
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import RATE_MAX, DryRun, number_option
 from streamlog.cli.output import Output, OutputOption, show
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import Quota
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
 
 if TYPE_CHECKING:

@@ -9,12 +9,12 @@ import typer
 from streamlog.cli.access.changes import Force, altering, change
 from streamlog.cli.access.rows import names_cell, only
 from streamlog.cli.command import Command, Group
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.names import hint
 from streamlog.cli.options import DryRun, Yes
 from streamlog.cli.output import Output, OutputOption, show
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import ROLE, AccessEntry, Acl, RoleMember
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin

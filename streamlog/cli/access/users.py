@@ -15,7 +15,6 @@ from streamlog.cli.access.changes import Force, altering, change
 from streamlog.cli.access.new_secret import NewSecret, SaveTo
 from streamlog.cli.access.rows import names_cell, only, row_of
 from streamlog.cli.command import Command, Group
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.names import hint
 from streamlog.cli.options import DryRun, Yes
 from streamlog.cli.output import Output, OutputOption, say, show, table
@@ -32,6 +31,7 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin

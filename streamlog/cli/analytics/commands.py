@@ -10,12 +10,12 @@ import typer
 
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say, size_text
 from streamlog.cli.places import TopicChoice
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import PLACES
 
 

@@ -16,11 +16,11 @@ from streamlog.cli.analytics.file_formats import encode, row_groups
 from streamlog.cli.analytics.partial_export import Checkpoint, PartialExport
 from streamlog.cli.analytics.source import Source
 from streamlog.cli.analytics.threads import in_thread
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.output import counted
 from streamlog.cli.places import TopicChoice
 from streamlog.cli.progress import Progress, StatusLine
 from streamlog.client.arrow.values import Layout, Values
+from streamlog.model.command_failure import CommandFailed
 
 CHECKPOINT_EVERY_S: Final = 1.0
 

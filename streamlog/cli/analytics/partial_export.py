@@ -23,8 +23,8 @@ from typing import BinaryIO, Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.client import Split
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 VERSION: Final = 1
 _START_OVER: Final = "--start-over discards it"

@@ -23,11 +23,11 @@ import pyarrow as pa
 from streamlog.cli.analytics.results import print_rows, text_rows
 from streamlog.cli.analytics.source import Source
 from streamlog.cli.analytics.threads import in_thread
-from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.cli.output import echo
 from streamlog.cli.places import TopicChoice
 from streamlog.client import Client, ClientError
 from streamlog.client.arrow.values import InvalidValue, Layout, Values
+from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 
 _MISSING_TABLE: Final = re.compile(r'Table with name "?(.+?)"? does not exist')
 _CATALOG_NAMES: Final = re.compile(

@@ -15,7 +15,6 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.places import TopicChoice, first_of, offsets_at
 from streamlog.cli.progress import PAUSE_S, StatusLine
 from streamlog.cli.records.consuming import refuse_outside
@@ -24,6 +23,7 @@ from streamlog.cli.remote import policy
 from streamlog.cli.target import Target
 from streamlog.client import Client, Split
 from streamlog.client.arrow.values import InvalidValue, Values
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import Place, clipped
 
 _TYPES: Final = {

@@ -13,9 +13,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.bench.latency import Latencies
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.output import counted
 from streamlog.cli.records.pacing import Pacer
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.cli.progress import Progress

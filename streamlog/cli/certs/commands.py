@@ -12,9 +12,9 @@ from typing import Annotated, Final
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX, number_option
 from streamlog.cli.output import Output, OutputOption, say, table
+from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 
 DAYS: Final = 365
 DAYS_MAX: Final = 3_650

@@ -29,7 +29,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from streamlog.cli.certs import authority
 from streamlog.cli.certs.authority import VALIDITY, CertifiedKey
 from streamlog.cli.certs.files import PRIVATE, PUBLIC, read_certificates, read_key, write
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 @dataclass(frozen=True, slots=True)

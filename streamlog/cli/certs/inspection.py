@@ -19,8 +19,8 @@ from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_pr
 from streamlog.cli.certs.authority import issued_by, names_of
 from streamlog.cli.certs.directory import CAS, KINDS
 from streamlog.cli.certs.files import read_certificates, read_key
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.output import Cell, Row
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 def inspect(path: Path) -> list[Row]:

@@ -20,11 +20,11 @@ from typing import Annotated, Any, Final
 import typer
 
 from streamlog.cli.doctor.report import WIDTH_MAX, report
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.output import Output, OutputOption, counted, say, size_text, time_text
 from streamlog.cli.progress import StatusLine
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.redaction import REDACTED
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.version import VERSION

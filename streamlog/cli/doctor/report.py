@@ -15,11 +15,11 @@ from typing import Annotated, Any, Final
 import typer
 
 from streamlog.cli.escaping import printable
-from streamlog.cli.failure import EXIT_FAILED
 from streamlog.cli.output import Output, OutputOption, show_json
 from streamlog.cli.progress import StatusLine
 from streamlog.cli.remote import run
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, Target
+from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.doctor import Finding, Severity, diagnose
 
 WIDTH_MAX: Final = 110

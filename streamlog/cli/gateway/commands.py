@@ -11,10 +11,10 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
 from streamlog.cli.web.endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 def sqs(

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from streamlog.cli.completion import GroupName
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.groups.rows import as_csv, as_text, row_of
 from streamlog.cli.groups.screens import GroupScreen, draw_list
 from streamlog.cli.names import NO_GROUPS
 from streamlog.cli.output import Output, OutputOption, echo, say, show
 from streamlog.cli.watching import Interval, Number, Watch, watch
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, GroupDescription, GroupListing

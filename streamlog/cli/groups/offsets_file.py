@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from streamlog.cli.escaping import TEXT_MARK
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.places import Offsets
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX
 from streamlog.small_files import UnusableFile, decode_text
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.completion import GroupName
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.groups.delete import STOP_MEMBERS
 from streamlog.cli.groups.offsets_file import read_offsets
 from streamlog.cli.operators.waiting import advised
@@ -28,6 +27,7 @@ from streamlog.cli.places import (
 )
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX, PLACES, clipped
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from typing import Final, Literal
 
 from pydantic import TypeAdapter, ValidationError
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.client import Client, ConditionFailed, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
+from streamlog.model.command_failure import CommandFailed
 
 SUFFIX: Final = ".kafka-import"
 SETTINGS: Final = {

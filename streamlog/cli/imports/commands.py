@@ -12,12 +12,12 @@ import typer
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_settings
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import REPLICAS_MAX, DryRun, number_option
 from streamlog.cli.output import Output, OutputOption
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
 from streamlog.cli.topics.change import parse_pairs
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 

@@ -7,7 +7,6 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.checkpoints import Checkpoint, Destination
 from streamlog.cli.imports.concurrency import for_each
 from streamlog.cli.imports.groups import GroupState, map_group
@@ -17,6 +16,7 @@ from streamlog.cli.imports.topics import TopicPlan, pairs_of, provide_topics, st
 from streamlog.cli.places import first_of
 from streamlog.client import TopicPartition
 from streamlog.client.produce.topic_writer import default_partitioner
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
 
 LOOK_S: Final = 2.0

@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.checkpoints import (
     Checkpoint,
     CheckpointLog,
@@ -29,6 +28,7 @@ from streamlog.client.produce.record_encoder import (
     headers_fields,
     timestamp_field,
 )
+from streamlog.model.command_failure import CommandFailed
 
 BATCH_BYTES: Final = 512 * 1024
 """A larger record is a batch of its own."""

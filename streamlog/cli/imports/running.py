@@ -9,7 +9,6 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.imports.checkpoints import Destination, checkpoint_topic
 from streamlog.cli.imports.concurrency import for_each
 from streamlog.cli.imports.importer import Importer
@@ -21,6 +20,7 @@ from streamlog.cli.progress import TOLD_EVERY_S, Progress
 from streamlog.cli.remote import PATIENCE_MS, admin_of, policy
 from streamlog.cli.target import Target
 from streamlog.client import Client
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_ids import cluster_id_text
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import DAY_MS, TOPIC_SETTINGS, TopicConfig

@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException, admin
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.imports.properties import OPTION
 from streamlog.cli.names import nearest
 from streamlog.client import TopicPartition
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_ids import native_cluster_id
 
 kafka_admin: Any = admin  # its annotations lack half of its public names

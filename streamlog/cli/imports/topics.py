@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports import checkpoints
 from streamlog.cli.imports.checkpoints import CheckpointLog, Destination, checkpoint_topic
 from streamlog.cli.imports.concurrency import for_each
@@ -15,6 +14,7 @@ from streamlog.cli.imports.settings import Carried, carried
 from streamlog.cli.imports.source import PAUSE_S, Source, SourceTopic
 from streamlog.client import TopicExists, TopicPartition, TopicUnknown
 from streamlog.client.operate.admin import TopicDescription
+from streamlog.model.command_failure import CommandFailed
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,6 @@ from replication.errors import LogCorrupt, StorageFailed
 from replication.types import METADATA_GROUP
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.directory_lock import LOCK_FILE, DirectoryLock
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.log.finding import (
     COPY_ADVICE,
     LOST_ADVICE,
@@ -36,6 +35,7 @@ from streamlog.cli.log.node_files import check_checkpoints, check_local_state, c
 from streamlog.cli.log.overlay_disk import OverlayDisk
 from streamlog.cluster import local_state
 from streamlog.cluster.local_state import LocalState
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage import checkpoint, disk_space, identity, snapshot_file
 from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
 from streamlog.storage.identity import NodeIdentity

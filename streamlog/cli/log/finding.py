@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Final
 
 from replication.errors import LogCorrupt, StorageFailed
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage.sealed_file import DamagedFile
 
 NODE_ADVICE: Final = (

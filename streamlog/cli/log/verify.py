@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.log.data_directory import (
     DIRECTORIES,
     FILES,
@@ -23,6 +22,7 @@ from streamlog.cli.log.log_files import LogFiles
 from streamlog.cli.log.segment_batches import DamagedSegment, SegmentBatches
 from streamlog.cli.output import Output, counted, say, size_text, table
 from streamlog.cli.progress import PAUSE_S, StatusLine
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 def verify_paths(paths: list[Path], output: Output) -> None:

@@ -15,8 +15,8 @@ from typing import Final
 import typer
 
 from streamlog.cli import profiles
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
+from streamlog.model.command_failure import CommandFailed
 
 PROFILE_PREFIX: Final = "streamlog-dev-"
 

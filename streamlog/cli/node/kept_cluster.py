@@ -13,8 +13,8 @@ from typing import Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.output import counted
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 IDENTITY: Final = "node.identity"
 OTHERWISE: Final = "for a new cluster take another directory"

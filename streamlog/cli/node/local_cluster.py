@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from streamlog.cli import entry
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.profiles import SECURITY_KEYS
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from replication.ports import Network

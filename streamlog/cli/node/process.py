@@ -31,7 +31,7 @@ from streamlog.adapters.process import (
 from streamlog.adapters.secret_file import unusable
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.adapters.worker import ThreadWorker
-from streamlog.cli.failure import CommandFailed
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
 from streamlog.model.settings.node import NodeConfig

@@ -22,7 +22,6 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.node.named_files import PATH_KEYS, check_files, paths_in_use
 from streamlog.cli.node.settings import (
     ENVIRONMENT_PREFIX,
@@ -32,6 +31,7 @@ from streamlog.cli.node.settings import (
     variable_of,
 )
 from streamlog.cli.toml_files import read_toml
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import current_key, field_of, parse_settings

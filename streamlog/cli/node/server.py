@@ -11,11 +11,11 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.cli.node.kept_cluster import refuse_several
 from streamlog.cli.node.resolved_settings import resolve, unknown_variables
 from streamlog.cli.node.settings import ENVIRONMENT_PREFIX, given, with_options
 from streamlog.cli.options import examples
+from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
 
 LOG_FORMATS = ("text", "json")

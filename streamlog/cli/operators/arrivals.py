@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.operators.waiting import UNSEEN, advised, wait_until
 from streamlog.cli.output import counted
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import (

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.json_problems import json_problem
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.small_files import UnusableFile, decode_text, read_bytes, read_stream
 
 if TYPE_CHECKING:

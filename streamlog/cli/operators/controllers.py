@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.operators.arrivals import STALE_LOOKS, listed
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.cli.options import ID_MAX, DryRun, Timeout, Wait, number_argument
 from streamlog.cli.output import Cell, Output, OutputOption, say, show
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from streamlog.adapters.network import NodeNetwork
 from streamlog.adapters.tls.certificates import load_peer_tls
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.client.transport import Channel
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.protocols.native.records.connector import RemoteChannel

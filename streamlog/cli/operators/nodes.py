@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.operators import restart_check
 from streamlog.cli.operators.arrivals import WATCH, Emptying, node_of
 from streamlog.cli.operators.waiting import UNSEEN, advised, wait_until
@@ -25,6 +24,7 @@ from streamlog.cli.options import (
 )
 from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionDescription

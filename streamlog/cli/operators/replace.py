@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.operators.arrivals import WATCH, Emptying, node_of
 from streamlog.cli.operators.controllers import Voting, configure, controllers_of, setting_of
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.cli.options import ID_MAX, DryRun, Timeout, Yes, number_argument, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.failure import EXIT_FAILED
 from streamlog.cli.operators.arrivals import listed, node_of
 from streamlog.cli.operators.waiting import wait_until
 from streamlog.cli.options import NodeId, timeout_option
 from streamlog.cli.output import Output, OutputOption, say
+from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.doctor.replicas import by_partition, in_sync
 
 if TYPE_CHECKING:

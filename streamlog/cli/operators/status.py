@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_FAILED
 from streamlog.cli.operators.cluster import node_rows
 from streamlog.cli.operators.replicas import totals_of
 from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
+from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.doctor import Severity
 from streamlog.tools.doctor.checks import judge
 from streamlog.tools.doctor.facts import TOPICS, Facts

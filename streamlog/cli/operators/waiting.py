@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.progress import StatusLine
+from streamlog.model.command_failure import CommandFailed
 
 POLL_S: Final = 0.5
 FIRST_POLL_S: Final = 0.02

@@ -7,9 +7,9 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.command import Command
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 def outbox(

@@ -19,7 +19,6 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.concurrency import for_each
 from streamlog.cli.outbox.batches import Batch, Batches, Content, as_bytes, content_of, encoded
 from streamlog.cli.outbox.table import ROW_BYTES_MAX, Locked, Row, RowId, Table
@@ -28,6 +27,7 @@ from streamlog.client import ClientError, TopicUnknown
 from streamlog.client.connections.cluster_metadata import TopicView
 from streamlog.client.produce.topic_writer import default_partitioner
 from streamlog.model.batch import PREFIX_BYTES
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
 
 POLL_S: Final = 0.1

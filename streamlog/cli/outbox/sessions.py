@@ -10,13 +10,13 @@ from typing import Any, Final
 
 import psycopg
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.outbox.batches import Batches
 from streamlog.cli.outbox.reader import RETRY_S, Reader, note
 from streamlog.cli.outbox.table import Table, TableChanged
 from streamlog.cli.remote import policy
 from streamlog.cli.target import Target
 from streamlog.client import Client
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
 
 START_S: Final = 30.0

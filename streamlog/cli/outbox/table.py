@@ -17,7 +17,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.postgres import types
 from psycopg.sql import Identifier
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.redaction import redact_urls
 
 DEFINITION: Final = """\

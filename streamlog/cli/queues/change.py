@@ -8,13 +8,13 @@ import typer
 
 from streamlog.cli.completion import QueueName, complete_topics
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import PARTITIONS_MAX, DryRun, Yes, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.queues.describe import definition_of, definition_text
 from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
 from streamlog.cli.target import Target
 from streamlog.cli.topics.change import parse_pairs
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 
 if TYPE_CHECKING:

@@ -12,7 +12,6 @@ import typer
 from streamlog.cli.completion import QueueName
 from streamlog.cli.confirm import confirm
 from streamlog.cli.escaping import printable
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import RATE_MAX, Yes, number_option
 from streamlog.cli.output import (
     Output,
@@ -27,6 +26,7 @@ from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.printer import json_fields
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
 
 if TYPE_CHECKING:

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from streamlog.cli.completion import QueueName
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import number_option, timeout_option
 from streamlog.cli.output import json_line
 from streamlog.cli.records.printer import json_fields, template_printer
 from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 
 if TYPE_CHECKING:

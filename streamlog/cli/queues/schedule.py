@@ -13,7 +13,6 @@ import typer
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import TopicName
 from streamlog.cli.escaping import printable
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import number_option
 from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
 from streamlog.cli.records.positions import parse_time
@@ -21,6 +20,7 @@ from streamlog.cli.records.printer import text_of
 from streamlog.cli.records.produce import parse_header
 from streamlog.cli.remote import ResultT, policy, run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
 from streamlog.model.settings.quantity import parse_quantity
 

@@ -24,7 +24,6 @@ from typing import Annotated, Any, Final
 import typer
 
 from streamlog.cli.completion import complete_queues
-from streamlog.cli.failure import EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, echo
 from streamlog.cli.queues.crash_suspects import HeldMessages, Suspects
@@ -39,6 +38,7 @@ from streamlog.cli.queues.worker_process import (
 )
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
 
 PROCESSES_MAX: Final = 256

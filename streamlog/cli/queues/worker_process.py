@@ -19,9 +19,9 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any, Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.queues.crash_suspects import HeldMessages
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 READY: Final = "ready"
 """A child reports this when it has imported the handler."""

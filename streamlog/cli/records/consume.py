@@ -11,7 +11,6 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX, examples, fields, whole_number
 from streamlog.cli.places import TopicChoice
 from streamlog.cli.records.consuming import RangeConsumption, tell_reset
@@ -27,6 +26,7 @@ from streamlog.cli.records.printer import (
 )
 from streamlog.cli.remote import admin_of, on_cluster, policy, run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import PLACES, Place
 
 DEFAULT_TEMPLATE = r"%v\n"

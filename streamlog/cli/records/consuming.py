@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.places import Bounds, TopicChoice, bounds_of, offsets_at, pairs_of
 from streamlog.cli.records.positions import Range
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import Place, clipped
 
 if TYPE_CHECKING:

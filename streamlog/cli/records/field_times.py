@@ -14,8 +14,8 @@ from decimal import Decimal
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.records.parser import LineUnreadable, shown
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIME_MS_MAX
 
 _UNITS: Final = {

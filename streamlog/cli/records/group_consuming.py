@@ -13,10 +13,10 @@ import time
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.output import echo, partitions_text
 from streamlog.cli.records.consuming import Consumption
 from streamlog.cli.records.positions import Range
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.cli.records.printer import Printer

@@ -11,7 +11,6 @@ from typing import Annotated, Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import whole_number
 from streamlog.cli.records import parser
 from streamlog.cli.records.csv_cells import ColumnType
@@ -22,6 +21,7 @@ from streamlog.cli.records.json_input import JsonInput
 from streamlog.cli.records.parser import Parser
 from streamlog.cli.records.record_fields import RecordFields
 from streamlog.cli.records.template import unescape
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 _CSV: Final = {"csv": None, "tsv": "\t"}
 """The formats of tables, each with its delimiter if that is not detected."""

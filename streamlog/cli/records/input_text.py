@@ -10,7 +10,7 @@ from __future__ import annotations
 import codecs
 from typing import Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.small_files import HEAD_BYTES, detect_encoding
 
 _MARKER: Final = 0xDC00

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import AGO, WORDS, Place, Zoned, read_place, read_time
 
 _Read = TypeVar("_Read")

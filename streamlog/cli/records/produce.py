@@ -13,7 +13,6 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, whole_number
 from streamlog.cli.output import Output, OutputOption, echo, size_text
 from streamlog.cli.progress import Progress
@@ -37,6 +36,7 @@ from streamlog.cli.records.producing import Production
 from streamlog.cli.records.report import ProduceReport
 from streamlog.cli.remote import on_cluster, policy, run
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
 from streamlog.model.settings.quantity import quantity_text
 

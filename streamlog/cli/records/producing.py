@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from streamlog.cli.failure import EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 from streamlog.cli.output import counted, echo
 from streamlog.cli.records.parser import LineUnreadable, Parser
+from streamlog.model.command_failure import EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.cli.progress import Progress

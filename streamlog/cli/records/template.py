@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 ESCAPES: Final = r"\t tab, \n newline, \r carriage return, \0 null, \\ backslash, \xHH a byte, \uHHHH a character"
 _ESCAPE: Final = re.compile(

@@ -9,7 +9,6 @@ import typer
 
 from streamlog.cli.completion import TopicName, complete_keys, complete_settings, complete_topics
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.operators.arrivals import arrived
 from streamlog.cli.operators.assignments import to_json
 from streamlog.cli.options import (
@@ -31,6 +30,7 @@ from streamlog.cli.topics.leaders import (
     await_leaders,
     note_dead_nodes,
 )
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.setting import Setting, readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS

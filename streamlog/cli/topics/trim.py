@@ -8,7 +8,6 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.options import ID_MAX, DryRun, Yes, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say, table
 from streamlog.cli.places import (
@@ -22,6 +21,7 @@ from streamlog.cli.places import (
 )
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import PLACES, Place, clipped
 
 if TYPE_CHECKING:

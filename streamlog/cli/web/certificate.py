@@ -11,7 +11,7 @@ import typer
 
 from streamlog.adapters.process import on_reload_signal
 from streamlog.adapters.tls import certificates as tls
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 
 

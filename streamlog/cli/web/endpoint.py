@@ -9,7 +9,7 @@ from typing import Annotated, NamedTuple
 
 import typer
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.address import is_loopback, split_address
 
 Bind = Annotated[

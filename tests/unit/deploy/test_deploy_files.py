@@ -18,7 +18,6 @@ import pytest
 import yaml
 
 from streamlog.adapters.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
-from streamlog.cli.failure import EXIT_USAGE
 from streamlog.cli.node.resolved_settings import (
     check_settings,
     read_file,
@@ -26,6 +25,7 @@ from streamlog.cli.node.resolved_settings import (
     unknown_variables,
 )
 from streamlog.cli.node.settings import flag_of
+from streamlog.model.command_failure import EXIT_USAGE
 from streamlog.model.settings.address import host_of, port_of
 from streamlog.model.settings.node import NODE_SETTINGS
 from tests.fakes.containerfile import Stage, read_stages

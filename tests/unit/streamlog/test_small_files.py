@@ -11,13 +11,13 @@ from streamlog.adapters.secret_file import read_password_file
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.cli import profiles
 from streamlog.cli.certs import directory
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.imports.properties import security_settings
 from streamlog.cli.node.resolved_settings import check_settings, read_file, resolve
 from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
 from streamlog.client.connections.tls import TlsFiles
 from streamlog.gateways.sqs.keys import read_keys
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.small_files import password_warning

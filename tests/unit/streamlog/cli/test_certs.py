@@ -13,8 +13,8 @@ import pytest
 from typer.testing import CliRunner
 
 from streamlog.cli.certs import authority, directory, files
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
+from streamlog.model.command_failure import CommandFailed
 
 ROOT = Path("certs")
 NODE = ROOT / "node-1"

@@ -12,7 +12,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.places import TopicChoice
 from streamlog.cli.records.consuming import RangeConsumption, tell_reset
 from streamlog.cli.records.positions import parse_range
@@ -26,6 +25,7 @@ from streamlog.client import (
     TopicDescription,
     TopicPartition,
 )
+from streamlog.model.command_failure import CommandFailed
 
 Logs = dict[TopicPartition, list[int]]
 """Offsets of the records of each partition; their times are ten times as much."""

@@ -12,12 +12,12 @@ from typing import Any, cast
 
 import pytest
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.records import consuming, group_consuming
 from streamlog.cli.records.group_consuming import GroupConsumption, first_position, tell_partitions
 from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import raw_printer
 from streamlog.client import ClientError, Consumer, ConsumerRecord, TopicPartition
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 PAIR, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
 

@@ -13,10 +13,10 @@ import pytest
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.names import hint, nearest
 from streamlog.cli.output import Cell, Output, counted, duration_text, show, size_text, table
 from streamlog.cli.progress import Progress
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 def test_a_table_is_never_cut() -> None:

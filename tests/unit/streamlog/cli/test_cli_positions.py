@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.records.positions import Range, parse_place, parse_range, parse_time
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import Place
 
 NOW_MS = 1_700_000_000_000

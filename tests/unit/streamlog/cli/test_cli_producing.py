@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.output import Output
 from streamlog.cli.progress import Progress
 from streamlog.cli.records import producing
 from streamlog.cli.records.input_options import InputOptions
 from streamlog.cli.records.report import ProduceReport
 from streamlog.client import ClientError
+from streamlog.model.command_failure import CommandFailed
 
 
 async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli import profiles
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.profiles import Profiles, load, profiles_file, save
 from streamlog.cli.target import resolve_target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 ONE, TWO = "10.0.0.1:9092", "10.0.0.2:9092,[::1]:9093"
 

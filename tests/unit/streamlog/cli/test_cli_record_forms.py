@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.records.json_input import JsonInput
 from streamlog.cli.records.parser import (
     LineUnreadable,
@@ -29,6 +28,7 @@ from streamlog.cli.records.printer import (
 )
 from streamlog.cli.records.record_fields import RecordFields
 from streamlog.client import ConsumerRecord
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 RECORD = ConsumerRecord(
     "orders",

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.groups import offsets_file
 from streamlog.cli.groups.offsets_file import parse_offsets, read_offsets
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 WANTED = {("orders", 0): 17, ("pay.ments", 3): 0}
 

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from jepsen_like.sim.ports.disk import SimDisk
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.log.finding import (
     COPY_ADVICE,
     INDEX_ADVICE,
@@ -24,6 +23,7 @@ from streamlog.cli.log.finding import (
     ONLY_COPY_ADVICE,
 )
 from streamlog.cli.main import build
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     FRAME_HEADER_BYTES,

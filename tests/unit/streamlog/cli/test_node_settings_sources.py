@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.node.resolved_settings import (
     DEFAULT,
     Origin,
@@ -20,6 +19,7 @@ from streamlog.cli.node.resolved_settings import (
     unknown_variables,
 )
 from streamlog.cli.node.settings import flag_of, given, options, variable_of
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_of
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.outbox.batches import encoded
 from streamlog.cli.outbox.table import Row, connection_options, quoted
+from streamlog.model.command_failure import CommandFailed
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.target import Target
 from streamlog.cli.topics.trim import new_starts
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import Place
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.failure import EXIT_USAGE, CommandFailed
 from streamlog.cli.operators.assignments import parse_assignment, read_assignments, to_json
 from streamlog.client import PartitionAssignment
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 TWO = [PartitionAssignment("a.b-c", 0, (4, 2, 3)), PartitionAssignment("d", 12, (1,))]
 

@@ -9,7 +9,6 @@ from typing import cast
 
 import pytest
 
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.operators import waiting
 from streamlog.cli.operators.arrivals import (
     STALE_LOOKS,
@@ -35,6 +34,7 @@ from streamlog.client import (
     TopicDescription,
     TopicUnknown,
 )
+from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.doctor.replicas import LAG_MAX
 
 

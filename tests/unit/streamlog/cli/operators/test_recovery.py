@@ -12,11 +12,11 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from streamlog.cli import remote
-from streamlog.cli.failure import CommandFailed
 from streamlog.cli.main import build
 from streamlog.cli.operators import recovery
 from streamlog.client import Recovery, RecoveryMember, RecoveryNode
 from streamlog.client.operate.survivors import Survivor, Survivors
+from streamlog.model.command_failure import CommandFailed
 
 
 def plan(

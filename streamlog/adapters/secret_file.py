@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from streamlog.files.small_files import UnusableFile, password_in, pem_in, read_bytes
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.small_files import UnusableFile, password_in, pem_in, read_bytes
 
 FILE_BYTES_MAX: Final = 1 << 20
 

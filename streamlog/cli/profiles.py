@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from streamlog.cli.security import MEANINGS
-from streamlog.cli.toml_files import read_toml
+from streamlog.files.small_files import UnusableFile
+from streamlog.files.toml_files import read_toml
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.small_files import UnusableFile
 
 SECURITY_KEYS: Final = tuple(MEANINGS)
 NAME_CHARACTERS_MAX: Final = 64

@@ -15,9 +15,9 @@ from replication.background import start_background
 from streamlog.access.ports import AccessPorts
 from streamlog.adapters.identity.audit_file import AuditFile
 from streamlog.adapters.secret_file import read_password_file, unusable
+from streamlog.files.small_files import password_warning
 from streamlog.model.access.scram import MECHANISMS, SALT_BYTES, ScramCredential, derive
 from streamlog.model.settings.node import NodeConfig
-from streamlog.small_files import password_warning
 
 _LOG = logging.getLogger(__name__)
 

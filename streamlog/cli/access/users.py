@@ -111,7 +111,7 @@ def _password(
     """The password, and how it gets to its owner if it is generated. Raises CommandFailed."""
     from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
-    from streamlog.small_files import password_warning
+    from streamlog.files.small_files import password_warning
 
     flag = "--new-password-file"
     if sum(map(bool, (save_to, from_file, prompt, without))) > 1:

@@ -14,8 +14,8 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from streamlog.files.small_files import UnusableFile, pem_in, read_bytes
 from streamlog.model.command_failure import CommandFailed
-from streamlog.small_files import UnusableFile, pem_in, read_bytes
 
 PUBLIC: Final = 0o644
 PRIVATE: Final = 0o600

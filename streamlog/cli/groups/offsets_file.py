@@ -20,9 +20,9 @@ from typing import Any, Final
 
 from streamlog.cli.escaping import TEXT_MARK
 from streamlog.cli.places import Offsets
+from streamlog.files.small_files import UnusableFile, decode_text
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX
-from streamlog.small_files import UnusableFile, decode_text
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 COLUMNS: Final = ("topic", "partition", "offset")

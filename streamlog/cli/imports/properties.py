@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from streamlog.client.connections.credential_files import read_as
-from streamlog.small_files import QUOTES, decode_text
+from streamlog.files.small_files import QUOTES, decode_text
 
 OPTION: Final = "--from-config"
 _TAKEN: Final = ("security.protocol", "ssl.", "sasl.", "enable.ssl.", "client.id", "client.rack")

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from streamlog.adapters.secret_file import read_file, read_password_file, read_secret_file, unusable
+from streamlog.files.small_files import password_warning
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.security import CERTS_DIR_FILES
 from streamlog.model.settings.setting import PathSetting
-from streamlog.small_files import password_warning
 
 PATH_KEYS = tuple(key for key, each in NODE_SETTINGS.items() if isinstance(each, PathSetting))
 

@@ -30,12 +30,12 @@ from streamlog.cli.node.settings import (
     text_of,
     variable_of,
 )
-from streamlog.cli.toml_files import read_toml
+from streamlog.files.small_files import UnusableFile
+from streamlog.files.toml_files import read_toml
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import current_key, field_of, parse_settings
-from streamlog.small_files import UnusableFile
 
 OTHER_VARIABLES: Final = frozenset(
     ENVIRONMENT_PREFIX + name

@@ -10,8 +10,8 @@ from __future__ import annotations
 import codecs
 from typing import Final
 
+from streamlog.files.small_files import HEAD_BYTES, detect_encoding
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.small_files import HEAD_BYTES, detect_encoding
 
 _MARKER: Final = 0xDC00
 """Half a surrogate pair, which no text holds: stands for a byte that can not be decoded."""

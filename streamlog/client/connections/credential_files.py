@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from streamlog.client.security import File
-from streamlog.small_files import (
+from streamlog.files.small_files import (
     UnusableFile,
     decode_text,
     password_in,

@@ -28,10 +28,10 @@ from streamlog.client.transport import (
     NotSent,
     TransportError,
 )
+from streamlog.files.small_files import password_warning
 from streamlog.model import status_details
 from streamlog.model.access.scram import ScramClient, ScramFailed, salted_password
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
-from streamlog.small_files import password_warning
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGIN_TIMEOUT_MS: Final = 5_000

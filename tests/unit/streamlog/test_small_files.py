@@ -16,11 +16,11 @@ from streamlog.cli.node.resolved_settings import check_settings, read_file, reso
 from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
 from streamlog.client.connections.tls import TlsFiles
+from streamlog.files.small_files import password_warning
 from streamlog.gateways.sqs.keys import read_keys
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from streamlog.small_files import password_warning
 
 SAVED = {
     "with a mark": lambda text: text.encode("utf-8-sig"),

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from streamlog.small_files import UnusableFile, decode_text, read_bytes
+from streamlog.files.small_files import UnusableFile, decode_text, read_bytes
 
 _PIECE: Final = re.compile(
     r"""(?P<kept>"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#.*)"""

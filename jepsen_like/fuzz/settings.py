@@ -12,13 +12,13 @@ from typing import Any, Final
 
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number, mutate_text
 from jepsen_like.fuzz.runner import Check
-from streamlog.cli.node.resolved_settings import resolve
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.quantity import parse_quantity, quantity_text
 from streamlog.model.settings.setting import ChoiceSetting, IntegerSetting, Setting
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
+from streamlog.node.resolved_settings import resolve
 from streamlog.node.settings import replication_settings, store_settings
 
 _SAMPLES: Final = {

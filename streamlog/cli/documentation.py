@@ -17,9 +17,9 @@ from typing import Any, Final
 import typer.main
 
 from streamlog.cli.main import build
-from streamlog.cli.node.settings import flag_of
 from streamlog.cli.remote import CONNECTION_OPTIONS
 from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.node.setting_names import flag_of
 
 _HEAD: Final = """# Commands
 

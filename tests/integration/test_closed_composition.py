@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from streamlog.adapters.tls.certificates import load_peer_tls
-from streamlog.cli.node.resolved_settings import resolve
 from streamlog.model.settings.security import CERTS_DIR_FILES, missing_to_be_closed
+from streamlog.node.resolved_settings import resolve
 from tests.fakes.node_processes import free_addresses, until
 
 pytestmark = pytest.mark.long

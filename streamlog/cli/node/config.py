@@ -9,13 +9,14 @@ from typing import Annotated, Any
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.node.resolved_settings import check_settings, resolve, unknown_variables
-from streamlog.cli.node.settings import ENVIRONMENT_PREFIX, given, with_options
+from streamlog.cli.node.settings import given, with_options
 from streamlog.cli.output import Output, OutputOption, counted, show, show_json
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.setting import readable
+from streamlog.node.resolved_settings import check_settings, resolve, unknown_variables
+from streamlog.node.setting_names import ENVIRONMENT_PREFIX
 
 
 def show_settings(

@@ -12,11 +12,12 @@ from typing import Annotated, Any
 import typer
 
 from streamlog.cli.node.kept_cluster import refuse_several
-from streamlog.cli.node.resolved_settings import resolve, unknown_variables
-from streamlog.cli.node.settings import ENVIRONMENT_PREFIX, given, with_options
+from streamlog.cli.node.settings import given, with_options
 from streamlog.cli.options import examples
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
+from streamlog.node.resolved_settings import resolve, unknown_variables
+from streamlog.node.setting_names import ENVIRONMENT_PREFIX
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -109,8 +110,8 @@ def run_server(
     except process.TooFewDescriptors as error:
         raise CommandFailed(str(error), EXIT_USAGE) from error
 
-    from streamlog.cli.node.logs import Logs
-    from streamlog.cli.node.process import NodeEnded, serve
+    from streamlog.node.logs import Logs
+    from streamlog.node.process import NodeEnded, serve
 
     logs = Logs(log_format, log_level, config.node_id, of_grpc=True)
     for note in unknown_variables(os.environ):

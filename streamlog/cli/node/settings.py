@@ -20,21 +20,7 @@ from streamlog.model.settings.setting import (
     field_of,
     readable,
 )
-
-ENVIRONMENT_PREFIX = "STREAMLOG_"
-FORMER_VARIABLES = {"new.cluster": "STREAMLOG_SERVER_BOOTSTRAP"}
-"""Of settings whose key changed, by key. STREAMLOG_BOOTSTRAP is where clients find the cluster: a
-node in the same shell must not take that address for its own flag."""
-
-
-def flag_of(key: str) -> str:
-    """The command-line option of a setting."""
-    return "--" + key.replace(".", "-").replace("_", "-")
-
-
-def variable_of(key: str) -> str:
-    """The environment variable of a setting."""
-    return ENVIRONMENT_PREFIX + key.replace(".", "_").replace("-", "_").upper()
+from streamlog.node.setting_names import flag_of, text_of, variable_of
 
 
 def option_of(setting: Setting[Any]) -> inspect.Parameter:
@@ -83,8 +69,3 @@ def given(values: Mapping[str, Any]) -> dict[str, str]:
     """Text by key of the options that were given."""
     found = {key: values.get(field_of(key)) for key in NODE_SETTINGS}
     return {key: text_of(value) for key, value in found.items() if value is not None}
-
-
-def text_of(value: bool | int | str) -> str:
-    """As a setting's text."""
-    return str(value).lower() if isinstance(value, bool) else str(value)

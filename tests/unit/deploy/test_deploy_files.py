@@ -18,16 +18,16 @@ import pytest
 import yaml
 
 from streamlog.adapters.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
-from streamlog.cli.node.resolved_settings import (
+from streamlog.model.command_failure import EXIT_USAGE
+from streamlog.model.settings.address import host_of, port_of
+from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.node.resolved_settings import (
     check_settings,
     read_file,
     resolve,
     unknown_variables,
 )
-from streamlog.cli.node.settings import flag_of
-from streamlog.model.command_failure import EXIT_USAGE
-from streamlog.model.settings.address import host_of, port_of
-from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.node.setting_names import flag_of
 from tests.fakes.containerfile import Stage, read_stages
 
 ROOT = Path(__file__).parents[3]

@@ -12,7 +12,6 @@ from streamlog.adapters.tls.certificates import Certificates
 from streamlog.cli import profiles
 from streamlog.cli.certs import directory
 from streamlog.cli.imports.properties import security_settings
-from streamlog.cli.node.resolved_settings import check_settings, read_file, resolve
 from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
 from streamlog.client.connections.tls import TlsFiles
@@ -21,6 +20,7 @@ from streamlog.gateways.sqs.keys import read_keys
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
+from streamlog.node.resolved_settings import check_settings, read_file, resolve
 
 SAVED = {
     "with a mark": lambda text: text.encode("utf-8-sig"),

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from streamlog.cli import profiles
-from streamlog.cli.node.resolved_settings import unknown_variables
-from streamlog.cli.node.settings import variable_of
 from streamlog.cli.security import MEANINGS, merged
 from streamlog.cli.target import resolve_target
 from streamlog.client.security import PUBLIC
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.node.resolved_settings import unknown_variables
+from streamlog.node.setting_names import variable_of
 
 LOGIN = {"user": "admin", "password_file": "p"}
 

@@ -10,8 +10,8 @@ import pytest
 
 from streamlog.cli.doctor import bundle
 from streamlog.cli.main import main
-from streamlog.cli.node.logs import EventFormatter
 from streamlog.client import Admin, ClientError
+from streamlog.node.logs import EventFormatter
 
 URL = "https://me:hunter2@127.0.0.1/x"
 TEXTS = [

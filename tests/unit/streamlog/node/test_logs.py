@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from streamlog.cli.node import logs
-from streamlog.cli.node.logs import EventFormatter, Logs
+from streamlog.node import logs
+from streamlog.node.logs import EventFormatter, Logs
 
 
 @pytest.fixture(autouse=True)

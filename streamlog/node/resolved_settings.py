@@ -22,20 +22,20 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from streamlog.cli.node.named_files import PATH_KEYS, check_files, paths_in_use
-from streamlog.cli.node.settings import (
-    ENVIRONMENT_PREFIX,
-    FORMER_VARIABLES,
-    flag_of,
-    text_of,
-    variable_of,
-)
 from streamlog.files.small_files import UnusableFile
 from streamlog.files.toml_files import read_toml
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import current_key, field_of, parse_settings
+from streamlog.node.named_files import PATH_KEYS, check_files, paths_in_use
+from streamlog.node.setting_names import (
+    ENVIRONMENT_PREFIX,
+    FORMER_VARIABLES,
+    flag_of,
+    text_of,
+    variable_of,
+)
 
 OTHER_VARIABLES: Final = frozenset(
     ENVIRONMENT_PREFIX + name

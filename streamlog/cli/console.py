@@ -12,8 +12,8 @@ import typer
 from streamlog.cli import security
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_profiles
+from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, resolve_target
-from streamlog.cli.web.endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ async def serving_console(
     endpoint: Endpoint, bootstrap: str, trust: Security, **options: Any
 ) -> AsyncIterator[str]:
     """Until the block is left; gives its URL. `options` as of `Console`. Raises CommandFailed."""
-    from streamlog.cli.web.server import serving
+    from streamlog.adapters.http.asgi_server import serving
     from streamlog.tools.console.application import Console
 
     with endpoint.listen() as listener:

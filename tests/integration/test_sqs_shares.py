@@ -11,8 +11,8 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from streamlog.adapters.http.asgi_server import serving
 from streamlog.cli.node.local_cluster import LocalCluster
-from streamlog.cli.web.server import serving
 from streamlog.client import Acl, Client, Operation, ResourceType, Security
 from streamlog.client.sync import Admin
 from streamlog.gateways.sqs import application, moves

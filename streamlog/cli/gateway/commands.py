@@ -11,9 +11,9 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.command import Command, Group
+from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
-from streamlog.cli.web.endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
@@ -66,8 +66,8 @@ def sqs(
 
 
 async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> None:
+    from streamlog.adapters.http.asgi_server import serving
     from streamlog.adapters.process import TooFewDescriptors, reserve_descriptors
-    from streamlog.cli.web.server import serving
     from streamlog.client import Client, Security
     from streamlog.gateways.sqs.application import CONNECTIONS_MAX, Application
     from streamlog.gateways.sqs.keys import Keys

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.web import server
+from streamlog.adapters.http import asgi_server as server
 from streamlog.client import Client
 from streamlog.gateways.sqs import application, log
 from streamlog.gateways.sqs.errors import AwsError

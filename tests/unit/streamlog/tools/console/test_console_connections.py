@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from starlette.responses import PlainTextResponse
 
-from streamlog.cli.web.server import serving
+from streamlog.adapters.http.asgi_server import serving
 
 
 async def test_another_address_is_served_while_one_holds_every_connection():

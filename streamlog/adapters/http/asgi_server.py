@@ -17,7 +17,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from replication.background import start_background
 from replication.transport.tasks import end
-from streamlog.cli.web.certificate import HttpsCertificate
+from streamlog.adapters.http.certificate import HttpsCertificate
 from streamlog.model.shares import Shares
 
 REQUEST_S: Final = 30.0

@@ -1,1 +1,0 @@
-"""What the commands that serve HTTP share: `console`, `gateway sqs` and `dev`."""

@@ -22,10 +22,10 @@ from benchmarks.clients.crowd import crowd
 from benchmarks.processes import cpu_seconds, resident_mb
 from replication.errors import invariant
 from streamlog.adapters.process import reserve_descriptors
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin
 from streamlog.client.connections.connection import Connection, Connections
 from streamlog.client.connections.real_environment import real_environment
+from streamlog.tools.local_cluster import LocalCluster
 
 TOPIC, PARTITIONS = "events", 8
 AT_A_TIME = 50

@@ -22,8 +22,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from streamlog.cli.node.local_cluster import LocalCluster, forget_client_variables
 from streamlog.client import CallPolicy, Client
+from streamlog.tools.local_cluster import LocalCluster, forget_client_variables
 
 GOAL_MS: Final = 100
 OPENS: Final = 20

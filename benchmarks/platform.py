@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from benchmarks.system import REPLICAS, System
-from streamlog.cli.node.local_cluster import LocalCluster, forget_client_variables
 from streamlog.client import Admin, compiled
+from streamlog.tools.local_cluster import LocalCluster, forget_client_variables
 
 POLL_S = 0.02
 POLL_S_A_PARTITION = 25e-6

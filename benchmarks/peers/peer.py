@@ -14,7 +14,7 @@ from pathlib import Path
 
 from benchmarks.processes import output_of
 from benchmarks.system import System
-from streamlog.cli.node.local_cluster import HOST, free_ports
+from streamlog.tools.local_cluster import HOST, free_ports
 
 CACHE = Path(__file__).resolve().parents[2] / "var" / "cache"
 JARS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "streamlog"

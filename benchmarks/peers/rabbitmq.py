@@ -12,7 +12,7 @@ from pathlib import Path
 
 from benchmarks.peers.peer import JARS, Peer, install_jars, require
 from benchmarks.processes import output_of
-from streamlog.cli.node.local_cluster import HOST, free_ports
+from streamlog.tools.local_cluster import HOST, free_ports
 
 SCRIPTS = Path("/usr/lib/rabbitmq/bin")
 """Those on the PATH become another user."""

@@ -32,8 +32,8 @@ from examples.flights.verify import (
     check_replay,
     check_replicas,
 )
-from streamlog.cli.node.local_cluster import LocalCluster, forget_client_variables
 from streamlog.client import Admin, ClientError, Consumer, NotReady, Producer, TopicPartition
+from streamlog.tools.local_cluster import LocalCluster, forget_client_variables
 
 TOPIC = "flights"
 PARTITIONS = 6

@@ -23,12 +23,12 @@ from jepsen_like.access.policy import Credential
 from jepsen_like.checkers import check
 from jepsen_like.checkers.history import to_json_lines
 from jepsen_like.checkers.recording import Recording
-from streamlog.cli.certs import directory as certs
-from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
 from streamlog.client import Security
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.transport import Environment
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.certs import directory as certs
+from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 FAULTS: Final = ("kill", "kill all", "restart", "pause", "renew")
 ROTATION: Final = ("trust", "reissue", "drop")

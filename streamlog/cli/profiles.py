@@ -22,12 +22,11 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
-from streamlog.cli.security import MEANINGS
 from streamlog.files.small_files import UnusableFile
 from streamlog.files.toml_files import read_toml
+from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
-SECURITY_KEYS: Final = tuple(MEANINGS)
 NAME_CHARACTERS_MAX: Final = 64
 _NAME: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTERS_MAX - 1}}}")
 

@@ -7,25 +7,15 @@ import re
 import sys
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import typer
 
+from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Security
-
-MEANINGS: Final = {
-    "ca_file": "Certificates of the CAs that sign the nodes'; turns TLS on.",
-    "tls": "TLS with the CAs of the system.",
-    "cert_file": "The client's certificate, for a listener that asks for one.",
-    "key_file": "Its key.",
-    "user": "Who logs in with a password.",
-    "password_file": "Holds the password. Default: ask at the terminal.",
-    "mechanism": "Of the password: SCRAM-SHA-256 (default) or SCRAM-SHA-512.",
-    "token_file": "Holds an API key or a JWT.",
-}
 
 
 def flag_of(key: str) -> str:

@@ -12,9 +12,9 @@ from typing import Any, Self
 import grpc
 
 from contract.toolchains import LANGUAGES
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Acl, ClientError, Operation, ResourceType
 from streamlog.client.sync import Admin
+from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1.group_service_pb2 import (
     FetchOffsetsRequest,
     FetchOffsetsResponse,

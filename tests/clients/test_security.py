@@ -6,8 +6,8 @@ import ssl
 import pytest
 
 from contract.clients import RUN_SECONDS_MAX, Program, ProgramFailed, run
-from streamlog.cli.certs.authority import SERVER, issue, make_ca
-from streamlog.cli.certs.directory import load_ca, write_pair
+from streamlog.tools.certs.authority import SERVER, issue, make_ca
+from streamlog.tools.certs.directory import load_ca, write_pair
 from tests.clients.running import Cluster, content, missing_numbers
 
 HOST = "127.0.0.1"

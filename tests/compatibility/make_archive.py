@@ -26,7 +26,6 @@ from typing import Any, Final
 
 from confluent_kafka import TopicPartition
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     Admin,
     Client,
@@ -37,6 +36,7 @@ from streamlog.client import (
     RecordMetadata,
 )
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
+from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
 from tests.fakes.kafka_batches import COMPRESSIONS, KINDS, Event

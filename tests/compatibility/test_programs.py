@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import TIMEOUT_S
 
 FOLDER = Path(__file__).parent

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import TopicPartition
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Security
+from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import (
     PASSWORD,
     SETTINGS,

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from playwright.sync_api import expect
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 from tests.console.chromium import PATIENCE_MS, chromium
 from tests.console.shop import open_shop
 from tests.fakes.console_process import console

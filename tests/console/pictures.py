@@ -8,7 +8,7 @@ import os
 import tempfile
 from pathlib import Path
 
-from streamlog.cli.node.local_cluster import LocalCluster, forget_client_variables
+from streamlog.tools.local_cluster import LocalCluster, forget_client_variables
 from tests.console.chromium import WIDTHS, chromium, settle
 from tests.console.shop import open_shop, run_shop
 from tests.fakes.console_process import console

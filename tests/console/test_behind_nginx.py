@@ -12,7 +12,7 @@ from contextlib import contextmanager
 import pytest
 from playwright.sync_api import expect
 
-from streamlog.cli.node.local_cluster import ADMIN, LocalCluster, free_ports
+from streamlog.tools.local_cluster import ADMIN, LocalCluster, free_ports
 from tests.console.chromium import PATIENCE_MS, SITE
 from tests.fakes.console_process import console
 from tests.fakes.node_processes import WAIT_SECONDS, until

@@ -8,8 +8,8 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Client
+from streamlog.tools.local_cluster import LocalCluster
 from tests.console.chromium import settle
 from tests.console.shop import BAD_ORDER, FAILED_EMAILS
 from tests.fakes.console_process import console

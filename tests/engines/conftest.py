@@ -7,9 +7,9 @@ import uuid
 import pytest
 from pyspark.sql import SparkSession
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client.spark import StreamlogDataSource
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 
 
 @pytest.fixture(scope="session")

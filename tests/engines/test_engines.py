@@ -7,10 +7,10 @@ import pytest
 from pyspark.errors import StreamingQueryException
 from pyspark.sql.datasource import CaseInsensitiveDict
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Acl, Operation, ResourceType, Security
 from streamlog.client.spark import StreamlogDataSource
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.node_processes import until
 from tests.integration.test_examples import EVERYWHERE, compiled, pieces
 

@@ -8,8 +8,8 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from streamlog.cli.certs.directory import init
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.certs.directory import init
 
 
 @cache

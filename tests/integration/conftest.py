@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node import local_cluster
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client.sync import Admin
+from streamlog.tools import local_cluster
+from streamlog.tools.local_cluster import LocalCluster
 
 LOG_LINES = 40
 

@@ -20,13 +20,13 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.network import NodeNetwork
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Security
 from streamlog.client.sync import Admin
 from streamlog.cluster.calls import reason_of
 from streamlog.model.access.entries import User, new_api_key
 from streamlog.model.access.rules import RULES, Callers
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.closed_world import Method, acl
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENT

@@ -12,7 +12,6 @@ from dataclasses import replace
 import pyarrow as pa
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     CallPolicy,
     Client,
@@ -25,6 +24,7 @@ from streamlog.client import (
     sync,
 )
 from streamlog.client.arrow import pipeline
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.node_processes import until
 
 RECORDS = 1_206

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.certs import authority, directory
-from streamlog.cli.node.local_cluster import HOST, LocalCluster, free_ports
 from streamlog.model.settings.address import port_of
+from streamlog.tools.certs import authority, directory
+from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
 from tests.fakes.node_processes import WAIT_SECONDS, until
 from tests.fakes.openssl_certificates import certify
 

@@ -6,9 +6,9 @@ import json
 from typer.testing import CliRunner
 
 from streamlog.cli.main import build
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Security
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.closed_world import acl
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENT

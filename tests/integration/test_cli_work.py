@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Consumer, Producer
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import COMMAND, TIMEOUT_S, Shell, dev
 from tests.fakes.node_processes import until
 

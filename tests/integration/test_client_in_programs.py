@@ -13,8 +13,8 @@ from contextlib import closing
 
 import pytest
 
-from streamlog.cli.node.local_cluster import free_ports
 from streamlog.client.sync import Consumer
+from streamlog.tools.local_cluster import free_ports
 from tests.fakes.node_processes import until
 
 PATIENCE_S = 60

@@ -8,7 +8,6 @@ from itertools import chain
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     Admin,
     ConditionFailed,
@@ -21,6 +20,7 @@ from streamlog.client import (
     TopicPartition,
     TopicUnknown,
 )
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.patience import PATIENCE_S, PATIENT
 
 SILENCE_MS = 60_000

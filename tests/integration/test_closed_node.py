@@ -26,8 +26,6 @@ import jwt
 import pytest
 
 from streamlog.cli import entry
-from streamlog.cli.certs import authority, directory, files
-from streamlog.cli.node.local_cluster import HOST, LocalCluster, free_ports
 from streamlog.client import Admin, Security
 from streamlog.client.errors import AuthenticationFailed
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
@@ -35,6 +33,8 @@ from streamlog.model import status_details
 from streamlog.model.access import scram
 from streamlog.model.access.entries import User, token_hash
 from streamlog.model.settings.address import port_of
+from streamlog.tools.certs import authority, directory, files
+from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
 from streamlog.v1.access_service_pb2 import WhoAmIResponse
 from tests.fakes.oidc_provider import AUDIENCE, Provider, claims_of
 from tests.fakes.patience import PATIENCE_S, PATIENT, until

@@ -9,11 +9,11 @@ from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 
 import pytest
 
-from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
 from streamlog.client import Acl, Operation, ResourceType, RoleMember, User
 from streamlog.client.sync import Client
 from streamlog.tools.console import sessions
 from streamlog.tools.console.application import PAGES
+from streamlog.tools.local_cluster import ADMIN, LocalCluster
 from tests.fakes.console_process import Visitor, console, text_of
 from tests.fakes.node_processes import until
 

@@ -10,9 +10,9 @@ import uuid
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.console_process import Visitor, console, text_of
 from tests.fakes.node_processes import until
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, CallPolicy, Consumer, Producer, TopicPartition, WrongUse
 from streamlog.client.sync import Consumer as BlockingConsumer
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.patience import PATIENT
 
 PARTITIONS = 6

@@ -17,9 +17,9 @@ import pytest
 from confluent_kafka import Producer
 
 from streamlog.cli import profiles
-from streamlog.cli.node.local_cluster import LocalCluster, _is_free
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster, _is_free
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 

@@ -15,10 +15,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from streamlog.cli.certs import directory, files
 from streamlog.cli.doctor import bundle
 from streamlog.cli.main import build
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     Acl,
     Binding,
@@ -30,7 +28,9 @@ from streamlog.client import (
 )
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.certs import directory, files
 from streamlog.tools.doctor.survey import Survey
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import dev
 from tests.fakes.doctor_commands import proves
 from tests.fakes.node_processes import NodeProcess, free_addresses, until

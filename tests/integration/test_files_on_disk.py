@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Consumer, Producer
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.patience import PATIENT
 
 pytestmark = pytest.mark.long

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from streamlog.adapters.network import NodeNetwork
-from streamlog.cli.node.local_cluster import LocalCluster, serves
 from streamlog.client import (
     Admin,
     ClientError,
@@ -22,6 +21,7 @@ from streamlog.client import (
     TopicPartition,
     TopicUnknown,
 )
+from streamlog.tools.local_cluster import LocalCluster, serves
 from tests.fakes.patience import PATIENT
 
 pytestmark = pytest.mark.long

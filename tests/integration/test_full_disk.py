@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, ClientError, Consumer, Producer
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.patience import PATIENT
 
 pytestmark = pytest.mark.long

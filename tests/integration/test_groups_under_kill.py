@@ -21,8 +21,8 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, ClientError, Producer
+from streamlog.tools.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.long
 

@@ -15,10 +15,10 @@ from confluent_kafka.cimpl import NewPartitions
 from streamlog.cli.imports import groups, importer, partition_copy, source
 from streamlog.cli.imports.importer import Importer
 from streamlog.cli.imports.partition_copy import PartitionCopy
-from streamlog.cli.node.local_cluster import LocalCluster, free_ports
 from streamlog.client import Acl, OffsetAndMetadata, Operation, Producer, ResourceType
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.local_cluster import LocalCluster, free_ports
 from tests.fakes.kafka_import import Migration, results
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENCE_S, PATIENT

@@ -6,8 +6,8 @@ import json
 import confluent_kafka
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes import kafka_traffic as traffic
 from tests.fakes.cli_shell import Shell
 from tests.fakes.kafka_batches import BASE_MS, COMPRESSIONS, KINDS, Event

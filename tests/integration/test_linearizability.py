@@ -23,8 +23,8 @@ from jepsen_like.linearizability.clients import (
 from jepsen_like.linearizability.operations import appends
 from jepsen_like.linearizability.operations import to_json_lines as operation_lines
 from jepsen_like.linearizability.search import GoMissing, Verdict, build, search
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Consumer, TopicPartition
+from streamlog.tools.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.long
 

@@ -19,8 +19,8 @@ from replication.types import (
 )
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.network import NodeNetwork
-from streamlog.cli.node.local_cluster import free_ports
 from streamlog.storage.entry_codec import BatchEntryCodec
+from streamlog.tools.local_cluster import free_ports
 from tests.fakes.memory_store import MemoryDisk, MemoryStore
 from tests.fakes.multiraft_cluster import directory_of, replica
 

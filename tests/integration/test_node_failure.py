@@ -16,10 +16,10 @@ from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.disk import RealDisk
 from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_calls
 from streamlog.adapters.network import NodeNetwork
-from streamlog.cli.node.local_cluster import free_ports, serves
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.node import build_node
 from streamlog.node.process import NodeEnded, serve
+from streamlog.tools.local_cluster import free_ports, serves
 from streamlog.v1 import admin_service_pb2 as admin
 
 pytestmark = pytest.mark.long

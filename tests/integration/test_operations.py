@@ -23,12 +23,12 @@ from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.disk import RealDisk
 from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_calls
 from streamlog.adapters.network import NodeNetwork
-from streamlog.cli.node.local_cluster import free_ports
 from streamlog.client import Consumer, Producer, TopicPartition
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.catalog import METRICS
 from streamlog.node.node import build_node
 from streamlog.node.operations import Operations
+from streamlog.tools.local_cluster import free_ports
 from streamlog.v1 import admin_service_pb2 as admin
 from tests.fakes.node_processes import WAIT_SECONDS, NodeProcess, until
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from confluent_kafka import admin as kafka
 
-from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
 from streamlog.client import Acl, Operation, ResourceType, RoleMember, Security
 from streamlog.client.sync import Admin
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
+from streamlog.tools.local_cluster import ADMIN, LocalCluster
 from tests.fakes.console_process import Visitor, console
 from tests.fakes.oidc_provider import AUDIENCE, Provider
 from tests.fakes.patience import PATIENCE_S

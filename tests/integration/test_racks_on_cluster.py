@@ -11,8 +11,8 @@ import confluent_kafka
 import pytest
 
 from streamlog.cli import entry
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client.sync import Admin, Consumer, Producer
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.node_processes import WAIT_SECONDS
 from tests.fakes.patience import PATIENT
 

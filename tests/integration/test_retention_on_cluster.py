@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import (
     Admin,
     Consumer,
@@ -20,6 +19,7 @@ from streamlog.client import (
     ReplicaDescription,
     TopicPartition,
 )
+from streamlog.tools.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.long
 

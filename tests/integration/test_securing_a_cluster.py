@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli import entry
-from streamlog.cli.certs import directory
 from streamlog.client import Security
 from streamlog.client.sync import Admin, Client, Producer
+from streamlog.tools.certs import directory
 from tests.fakes.cli_shell import UNDECIDED, Shell
 from tests.fakes.node_processes import NodeProcess, free_addresses, until
 from tests.fakes.patience import PATIENT

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Producer
+from streamlog.tools.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.long
 

@@ -11,9 +11,9 @@ import grpc
 import grpc.aio
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Client, Consumer, Producer, RecordRejected
 from streamlog.model import status_details
+from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1.log_service_pb2 import OffsetSpec
 from streamlog.v1.record_service_pb2 import PublishRecord, PublishRequest, SubscribeRequest
 from tests.fakes.plain_client import Stub

@@ -8,9 +8,9 @@ import grpc
 import pytest
 from botocore.exceptions import ClientError
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Acl, Operation, Quota, ResourceType
 from streamlog.client.sync import Admin
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
 from tests.fakes.node_processes import until
 from tests.fakes.sqs_gateway import gateway

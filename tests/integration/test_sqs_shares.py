@@ -12,11 +12,11 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from streamlog.adapters.http.asgi_server import serving
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Acl, Client, Operation, ResourceType, Security
 from streamlog.client.sync import Admin
 from streamlog.gateways.sqs import application, moves
 from streamlog.gateways.sqs.keys import Keys
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.patience import PATIENCE_S
 
 CONNECTIONS, MEMORY_BYTES, MOVES = 32, 1 << 20, 8

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import until
 

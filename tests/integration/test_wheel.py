@@ -20,8 +20,8 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.local_cluster import free_ports
 from streamlog.client import compiled
+from streamlog.tools.local_cluster import free_ports
 from tests.fakes.node_processes import nodes
 
 pytestmark = pytest.mark.long

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Consumer, Producer, TopicPartition
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import Shell
 
 pytestmark = pytest.mark.long

@@ -9,8 +9,8 @@ import subprocess
 import pytest
 
 from benchmarks.peers import kafka
-from streamlog.cli.node import local_cluster
-from streamlog.cli.node.local_cluster import HOST, LocalCluster, free_ports
+from streamlog.tools import local_cluster
+from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
 
 PATIENCE_S = 300
 

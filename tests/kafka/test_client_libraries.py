@@ -21,9 +21,9 @@ import pytest
 
 from benchmarks.peers.peer import require
 from streamlog.cli.node.dev import AS_IN_KAFKA
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import GroupUnknown, Quota
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 
 CLIENTS = Path(__file__).with_name("clients")
 PATIENCE_S = 180

@@ -5,8 +5,8 @@ from collections import Counter
 from pathlib import Path
 from subprocess import PIPE
 
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin, Producer
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.patience import PATIENCE_S, PATIENT, until
 
 NAME = "work"

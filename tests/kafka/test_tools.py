@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from streamlog.cli.certs import files
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.tools.certs import files
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.cli_shell import Shell
 from tests.fakes.node_processes import until
 

@@ -12,8 +12,8 @@ import pytest
 
 from jepsen_like.queues.checks import Event, violations
 from jepsen_like.queues.load import CHANGES, QUEUE, QueueLoad
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Client
+from streamlog.tools.local_cluster import LocalCluster
 
 MESSAGES = 100_000
 PROCESSES, WORKERS_EACH = 5, 10

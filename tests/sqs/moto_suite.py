@@ -9,8 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from streamlog.cli.node import local_cluster
-from streamlog.cli.node.local_cluster import LocalCluster
+from streamlog.tools import local_cluster
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.sqs_gateway import aws_variables, gateway
 
 URL = "http://localhost:5000"

@@ -12,9 +12,9 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from streamlog.adapters.process import reserve_descriptors
-from streamlog.cli.node.local_cluster import LocalCluster
 from streamlog.client import Admin
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster
 from tests.fakes.node_processes import until
 from tests.fakes.patience import PATIENCE_S
 from tests.fakes.sqs_gateway import gateway

@@ -59,7 +59,7 @@ def init(
 
     The CAs are valid for ten years. Nothing is overwritten: run it again to add nodes and clients.
     """
-    from streamlog.cli.certs import directory
+    from streamlog.tools.certs import directory
 
     if not nodes and not clients:
         raise CommandFailed("name at least one --node ID=HOST or --client USER", EXIT_USAGE)
@@ -94,7 +94,7 @@ def renew(
 
     Each file is replaced atomically. A renewal keeps keys and names. No node needs a restart.
     """
-    from streamlog.cli.certs import directory
+    from streamlog.tools.certs import directory
 
     match rotate_ca:
         case None:

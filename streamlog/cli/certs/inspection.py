@@ -16,11 +16,11 @@ from cryptography import x509
 
 from streamlog.adapters.tls.certificates import RENEW_BEFORE_MS, RENEW_BEFORE_SHARE
 from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
-from streamlog.cli.certs.authority import issued_by, names_of
-from streamlog.cli.certs.directory import CAS, KINDS
-from streamlog.cli.certs.files import read_certificates, read_key
 from streamlog.cli.output import Cell, Row
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.certs.authority import issued_by, names_of
+from streamlog.tools.certs.directory import CAS, KINDS
+from streamlog.tools.certs.files import read_certificates, read_key
 
 
 def inspect(path: Path) -> list[Row]:

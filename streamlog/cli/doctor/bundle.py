@@ -58,7 +58,7 @@ def bundle(
     traffic. It has names and addresses, but no passwords, tokens, keys or records. What a sick
     cluster does not tell is listed in the file, and the rest is collected all the same.
     """
-    from streamlog.cli.certs import files
+    from streamlog.tools.certs import files
 
     now = time_text(time.time_ns() // 1_000_000)
     to = to or Path(f"streamlog-debug-{now.replace(':', '').replace('-', '')}.zip")

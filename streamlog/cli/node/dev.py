@@ -17,11 +17,11 @@ from streamlog.cli.http_endpoint import Endpoint, lacking_extra
 from streamlog.cli.node.client_warnings import ClientWarnings
 from streamlog.cli.node.dev_access import add_profile, provide_api_key, remove_profiles
 from streamlog.cli.node.kept_cluster import nodes_to_start, starts_secure
-from streamlog.cli.node.local_cluster import ADMIN, HOST, LocalCluster
 from streamlog.cli.options import examples, whole_number
 from streamlog.cli.output import counted
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.address import PORT_MAX
+from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster
 
 NODES = 3
 NODES_MAX = 9

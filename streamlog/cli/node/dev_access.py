@@ -15,8 +15,8 @@ from typing import Final
 import typer
 
 from streamlog.cli import profiles
-from streamlog.cli.node.local_cluster import ADMIN, LocalCluster
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 PROFILE_PREFIX: Final = "streamlog-dev-"
 
@@ -50,8 +50,8 @@ def remove_profiles(cluster: LocalCluster) -> None:
 
 async def provide_api_key(cluster: LocalCluster) -> None:
     """Have one of the admin in the token file: that of an earlier start, while it is valid."""
-    from streamlog.cli.certs import files
     from streamlog.client import Admin, ClientError, Security
+    from streamlog.tools.certs import files
 
     with suppress(ClientError, ValueError):
         kept = Security(ca_file=cluster.ca_file, token_file=cluster.token_file)

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from streamlog.cli.node.local_cluster import LocalCluster, free_ports
 from streamlog.client import Security
 from streamlog.client.sync import Client
+from streamlog.tools.local_cluster import LocalCluster, free_ports
 
 
 @dataclass

@@ -18,12 +18,12 @@ from typing import Any
 import grpc
 import pytest
 
-from streamlog.cli.certs import authority
-from streamlog.cli.certs.directory import load_ca, write_pair
 from streamlog.client import Admin, CallPolicy, Client, PermissionDenied, Security, TlsFailed
 from streamlog.client.connections import credentials, grpc_transport
 from streamlog.client.connections.real_environment import real_environment
 from streamlog.model.access import scram
+from streamlog.tools.certs import authority
+from streamlog.tools.certs.directory import load_ca, write_pair
 from tests.integration.secure_client.conftest import ClosedNode
 
 FOR_EVER = CallPolicy(total_timeout_ms=3_600_000)

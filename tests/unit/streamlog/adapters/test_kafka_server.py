@@ -9,10 +9,10 @@ import pytest
 from replication.ports import Service
 from streamlog.adapters.network import NodeNetwork
 from streamlog.adapters.tcp import kafka_server
-from streamlog.cli.certs import directory
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import ListenerConfig, port_of
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.certs import directory
 from tests.fakes.patience import PATIENCE_S
 
 HOST = "127.0.0.1"

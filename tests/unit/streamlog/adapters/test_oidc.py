@@ -15,8 +15,8 @@ from streamlog.access.ports import Claims, KeysUnavailable, TokenRefused
 from streamlog.adapters.identity import oidc
 from streamlog.adapters.identity.access import access_ports
 from streamlog.adapters.tls.certificates import load_listener_tls
-from streamlog.cli.certs import directory
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.certs import directory
 from tests.fakes.oidc_provider import AUDIENCE, KEYS_PATH, Provider
 from tests.fakes.patience import PATIENCE_S, until
 

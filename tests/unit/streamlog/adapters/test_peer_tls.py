@@ -31,11 +31,11 @@ from streamlog.adapters.peers import trust as peer_trust
 from streamlog.adapters.peers.endpoints import ENDPOINT, OPENING_MAX, SERVICE
 from streamlog.adapters.peers.frames import SERVER_PREFACE, client_preface
 from streamlog.adapters.tcp import acceptor as peer_acceptor
-from streamlog.cli.certs import authority, directory
 from streamlog.client.connections import grpc_transport
 from streamlog.cluster import calls
 from streamlog.model import log_limit
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.certs import authority, directory
 
 pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
 

@@ -18,9 +18,9 @@ from cryptography.hazmat.primitives import serialization
 from streamlog.adapters.secret_file import FILE_BYTES_MAX
 from streamlog.adapters.tls import certificates as tls
 from streamlog.adapters.tls.certificates import Certificates, node_named
-from streamlog.cli.certs import authority, directory
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.certs import authority, directory
 
 
 @pytest.fixture

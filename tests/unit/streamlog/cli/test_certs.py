@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from streamlog.cli.certs import authority, directory, files
 from streamlog.cli.main import build
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.certs import authority, directory, files
 
 ROOT = Path("certs")
 NODE = ROOT / "node-1"

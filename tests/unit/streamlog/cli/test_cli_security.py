@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 
 from streamlog.cli import profiles
-from streamlog.cli.security import MEANINGS, merged
+from streamlog.cli.security import merged
 from streamlog.cli.target import resolve_target
 from streamlog.client.security import PUBLIC
+from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.node.resolved_settings import unknown_variables

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
 )
 
-from streamlog.cli.certs import authority, directory, files
 from streamlog.client import Client, Security
+from streamlog.tools.certs import authority, directory, files
 from tests.fakes.fake_nodes import FakeCluster
 
 UNUSED = "127.0.0.1:1"

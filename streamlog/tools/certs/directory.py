@@ -26,10 +26,10 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from streamlog.cli.certs import authority
-from streamlog.cli.certs.authority import VALIDITY, CertifiedKey
-from streamlog.cli.certs.files import PRIVATE, PUBLIC, read_certificates, read_key, write
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.certs import authority
+from streamlog.tools.certs.authority import VALIDITY, CertifiedKey
+from streamlog.tools.certs.files import PRIVATE, PUBLIC, read_certificates, read_key, write
 
 
 @dataclass(frozen=True, slots=True)

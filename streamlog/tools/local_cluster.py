@@ -17,8 +17,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from streamlog.cli import entry
-from streamlog.cli.profiles import SECURITY_KEYS
+from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
@@ -39,6 +38,8 @@ LISTENERS = "STREAMLOG_LISTENERS"
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
 ADMIN = "admin"
+ENTRY = str(Path(__file__).parents[1] / "cli" / "entry.py")
+"""The program of a node. With `python -m`, modules in the working directory would take precedence."""
 
 
 def forget_client_variables() -> None:
@@ -181,7 +182,7 @@ class LocalCluster:
         await self.await_ready()
 
     def _make_credentials(self) -> None:
-        from streamlog.cli.certs import directory, files
+        from streamlog.tools.certs import directory, files
 
         if not self.password_file.exists():
             files.write(self.password_file, f"{secrets.token_hex(16)}\n".encode(), files.PRIVATE)
@@ -281,7 +282,7 @@ class LocalCluster:
                 [
                     sys.executable,
                     "-P",
-                    entry.__file__,  # With -m, modules in the working directory would go first.
+                    ENTRY,
                     "server",
                     f"--data-dir={self.directory / f'node-{node}'}",
                     f"--node-id={node}",

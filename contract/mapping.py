@@ -47,6 +47,11 @@ from contract.mapping_table import BY_HAND, FLAGS, MAPPED, NAMES, ZEROS, Mapped
 from replication.types import halves, whole
 
 ROOT: Final = Path(__file__).parents[1]
+_ELSEWHERE: Final = {
+    "streamlog/v1/access_service.proto": "streamlog.model.access.access_mapping",
+    "streamlog/v1/group_service.proto": "streamlog.groups.group_mapping",
+}
+"""`streamlog.v1` is public and holds only stubs, so these mappings go beside their dataclasses."""
 COLLECTIONS: Final = {tuple: "tuple", frozenset: "frozenset", Mapping: "dict"}
 
 Both = tuple[str, str]
@@ -70,7 +75,8 @@ def put(both: Both, value: str, field: str) -> Both:
 
 def module_of(file: str, ending: str = "mapping") -> str:
     """Name of a module that is made of a .proto file."""
-    return f"{file.removesuffix('.proto').replace('/', '.')}_{ending}"
+    beside = f"{file.removesuffix('.proto').replace('/', '.')}_{ending}"
+    return _ELSEWHERE.get(file, beside) if ending == "mapping" else beside
 
 
 def is_record(of: Any) -> bool:

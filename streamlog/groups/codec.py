@@ -20,13 +20,13 @@ from consumer_groups.types import (
     TopicId,
     TopicPartition,
 )
-from streamlog.v1 import group_service_pb2 as pb
-from streamlog.v1.group_service_mapping import (
+from streamlog.groups.group_mapping import (
     group_listing_to_proto,
     member_description_to_proto,
     topic_partition_from_proto,
     topic_partition_to_proto,
 )
+from streamlog.v1 import group_service_pb2 as pb
 
 SESSION_TIMEOUT_MS: Final = 45_000
 REBALANCE_TIMEOUT_MS: Final = 60_000

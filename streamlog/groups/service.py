@@ -23,6 +23,7 @@ from streamlog.groups.codec import (
     topic_ids_of,
 )
 from streamlog.groups.coordinator import GroupCoordinator
+from streamlog.groups.group_mapping import finding_to_proto, group_listing_to_proto
 from streamlog.groups.groups import Groups
 from streamlog.groups.membership import MembershipService
 from streamlog.model.errors import Reason, StreamlogError
@@ -32,7 +33,6 @@ from streamlog.partitions.partitions import Partitions
 from streamlog.serving.by_listener import ByListener
 from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import group_service_pb2 as pb
-from streamlog.v1.group_service_mapping import finding_to_proto, group_listing_to_proto
 
 PAGE_SIZE_MAX: Final = 1_000
 """Groups."""

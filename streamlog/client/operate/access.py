@@ -11,6 +11,7 @@ from streamlog.client.arguments import TimeMs, check_text, expiry_ms, several, t
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.operate.views import view
 from streamlog.client.security import checked_password
+from streamlog.model.access import access_mapping as mapping
 from streamlog.model.access import scram
 from streamlog.model.access.entries import (
     ANY,
@@ -22,7 +23,6 @@ from streamlog.model.access.entries import (
     User,
     new_api_key,
 )
-from streamlog.v1 import access_service_mapping as mapping
 from streamlog.v1 import access_service_pb2 as pb
 
 ACCESS_SERVICE: Final = "/streamlog.v1.AccessService/"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from streamlog.model.access.access_mapping import access_entry_from_proto, access_entry_to_proto
 from streamlog.model.access.entries import AccessEntry
 from streamlog.v1 import access_service_pb2 as pb
-from streamlog.v1.access_service_mapping import access_entry_from_proto, access_entry_to_proto
 
 
 def entries_to_proto(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:

@@ -13,11 +13,11 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.access import check_user
 from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.cluster.metadata.stored_access import entries_from_proto, entries_to_proto
+from streamlog.model.access.access_mapping import access_decision_to_proto
 from streamlog.model.access.entries import OPERATIONS, AccessEntry, ResourceType, without_secrets
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import access_service_pb2 as pb
-from streamlog.v1.access_service_mapping import access_decision_to_proto
 
 ENTRIES_PER_CALL_MAX: Final = 1_000
 DECISIONS_MAX: Final = 10_000

@@ -20,10 +20,10 @@ from replication.ports import Clock, Random
 from replication.raft.effects import Role
 from replication.raft.events import Event
 from replication.raft.replica import RaftReplica
+from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.messages import Announcement
 from replication.transport.peers import Peers
-from replication.transport.tasks import TaskOwner
 from replication.types import GroupCreation, GroupId, Membership, NodeId, Offset, ReplicaId, Term
 
 

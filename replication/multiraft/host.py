@@ -43,6 +43,7 @@ from replication.ports import Network, Random, Service
 from replication.raft.effects import Role
 from replication.raft.events import Event
 from replication.raft.messages import AppendEntries, Message
+from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.messages import (
     Announcement,
@@ -52,7 +53,6 @@ from replication.transport.messages import (
     LedGroup,
 )
 from replication.transport.peers import Peers
-from replication.transport.tasks import TaskOwner
 from replication.types import (
     NOTHING_HEARD,
     DirectoryId,

@@ -27,13 +27,13 @@ from replication.multiraft.settings import ReplicationSettings
 from replication.ports import CallFailed, StatusCode
 from replication.raft.effects import Role
 from replication.raft.events import LeaderHeard
+from replication.tasks import TaskOwner, end
 from replication.transport.messages import (
     BulkReceiver,
     InstallBegin,
     InstallChunk,
     InstallProgress,
 )
-from replication.transport.tasks import TaskOwner, end
 from replication.types import GroupId, NodeId, Offset
 
 if TYPE_CHECKING:

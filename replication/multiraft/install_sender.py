@@ -22,6 +22,7 @@ from replication.multiraft.copy_rate import CopyRate
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import CallFailed, Random
 from replication.raft.events import HigherTermSeen, InstallFailed, InstallSucceeded
+from replication.tasks import TaskOwner
 from replication.transport.messages import (
     BulkSender,
     InstallBegin,
@@ -29,7 +30,6 @@ from replication.transport.messages import (
     InstallProgress,
 )
 from replication.transport.peers import Peers
-from replication.transport.tasks import TaskOwner
 from replication.transport.wire import ProtocolError
 from replication.types import LogPosition, Membership, NodeId, Offset, ReplicaId, Term
 

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from replication.errors import LogCorrupt
 from replication.ports import CallFailed, ServerStream, Service, StatusCode
+from replication.tasks import TaskOwner, end
 from replication.transport import wire
 from replication.transport.handshake import claim_of, heard_in, hello_of, refusal
 from replication.transport.identity import NodeIdentity
@@ -27,7 +28,6 @@ from replication.transport.messages import (
 )
 from replication.transport.outbox import AppendReplies, ControlReplies, Outbox
 from replication.transport.settings import TransportSettings
-from replication.transport.tasks import TaskOwner, end
 from replication.types import NodeId
 from replication.v1 import peer_service_pb2 as pb
 from replication.v1.peer_service_mapping import announcement_from_proto, heartbeat_from_proto

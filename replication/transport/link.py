@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 
 from replication.group import AddressBook
 from replication.ports import CallFailed, Channel, ClientStream, Network, Random, StatusCode
+from replication.tasks import TaskOwner, end, settled
 from replication.transport import wire
 from replication.transport.handshake import heard_in, hello_of, refusal
 from replication.transport.identity import NodeIdentity
@@ -26,7 +27,6 @@ from replication.transport.messages import (
 )
 from replication.transport.outbox import AppendOutbox, ControlOutbox, Outbox
 from replication.transport.settings import TransportSettings
-from replication.transport.tasks import TaskOwner, end, settled
 from replication.types import NodeId
 from replication.v1 import peer_service_pb2 as pb
 from replication.v1.peer_service_mapping import heartbeat_answer_from_proto

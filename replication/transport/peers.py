@@ -22,6 +22,7 @@ from replication.raft.messages import (
     VoteRequest,
     VoteResponse,
 )
+from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.inbound import InboundStreams
 from replication.transport.link import PeerLink
@@ -32,7 +33,6 @@ from replication.transport.messages import (
     PeerHandler,
 )
 from replication.transport.settings import TransportSettings
-from replication.transport.tasks import TaskOwner
 from replication.types import GroupId, NodeId
 
 

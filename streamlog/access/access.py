@@ -8,8 +8,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from replication.intervals import run_rounds
 from replication.ports import Clock, Random, Worker
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.access.audit import JOIN_MS, Audit
 from streamlog.access.authenticator import Authenticator
 from streamlog.access.control import AccessControl
@@ -18,7 +19,6 @@ from streamlog.access.ports import AccessPorts
 from streamlog.access.quotas import Quotas
 from streamlog.access.session import Session
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.model.access.entries import ROLE, Acl, Operation, ResourceType, RoleMember, User
 from streamlog.model.errors import StreamlogError

@@ -13,7 +13,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.ports import ServerStream
-from replication.transport.tasks import end
+from replication.tasks import end
 from streamlog.access.quotas import Quotas
 from streamlog.model.access.rules import Usage
 from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse

@@ -34,6 +34,7 @@ from functools import partial
 from typing import Any, Final
 
 from replication.group import GroupHost, ReplicatedGroup
+from replication.intervals import run_rounds
 from replication.log import EntryCodec
 from replication.ports import Clock, Disk, Network, Random, Service
 from replication.runtime.limits import RuntimeLimits
@@ -47,7 +48,6 @@ from streamlog.cluster.drain import Drain
 from streamlog.cluster.executor import Executed, Executor, MetadataRuntime
 from streamlog.cluster.forwarding import Forwarding
 from streamlog.cluster.group_members import PartitionMoves, change_metadata_members
-from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.leadership import OUT_OF_SERVICE_CHECK_MS, Leadership
 from streamlog.cluster.local_replicas import LocalReplicas
 from streamlog.cluster.local_state import LocalStateFile

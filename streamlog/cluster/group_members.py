@@ -23,9 +23,9 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
+from replication.intervals import gather_bounded
 from replication.types import GroupId, Membership, NodeId, Replica
 from streamlog.cluster.forwarding import Forwarding
-from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.membership_steps import RecentEnds, take_step
 from streamlog.cluster.metadata.records import SettledGroup, SettlePartitions
 from streamlog.cluster.metadata.state import MetadataState, Partition

@@ -24,8 +24,8 @@ from functools import partial
 from typing import Final
 
 from replication.group import GroupHost, ReplicatedGroup
+from replication.intervals import gather_bounded
 from replication.types import METADATA_GROUP, GroupId, NodeId, Offset, Replica
-from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.membership_steps import LAG_MAX, transfer_leadership
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView

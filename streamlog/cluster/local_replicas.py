@@ -33,10 +33,10 @@ from typing import Final
 
 from replication.background import is_defect
 from replication.group import GroupHost, ReplicatedGroup
+from replication.intervals import gather_bounded
 from replication.types import GroupCreation, GroupId, Offset, Replica, ReplicaId
 from streamlog.cluster.committed_members import Members
 from streamlog.cluster.forwarding import Forwarding
-from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.membership_rules import Identity
 from streamlog.cluster.metadata.records import (

@@ -24,7 +24,7 @@ from replication.raft.effects import Role
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
 from replication.runtime.runtime import StateMachineRuntime
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from replication.types import Membership, NodeId, Offset, Term
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings

@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
-from replication.transport.tasks import TaskOwner, end
+from replication.tasks import TaskOwner, end
 from replication.types import GroupId
 from streamlog.cluster.cluster import Cluster
 from streamlog.coordinators.coordinator import Coordinator

@@ -8,9 +8,9 @@ from typing import Final
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
+from replication.intervals import run_rounds
 from replication.log import EntryCodec
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.intervals import run_rounds
 from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.groups.catalogs import Catalogs

@@ -16,10 +16,10 @@ from google.protobuf.message import DecodeError
 
 from replication.errors import ReplicationError
 from replication.group import GroupHost
+from replication.intervals import gather_bounded
 from replication.ports import CallFailed, Network
 from replication.types import NodeId
 from streamlog.cluster.calls import PeerChannels
-from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.survey import GroupPosition
 from streamlog.model.errors import StreamlogError

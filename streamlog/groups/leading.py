@@ -31,8 +31,8 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from replication.errors import ReplicationError
+from replication.intervals import gather_bounded
 from replication.ports import Clock
-from streamlog.cluster.intervals import gather_bounded
 from streamlog.groups.catalogs import Catalogs, same_topics
 from streamlog.groups.classic_waits import ClassicWaits
 from streamlog.groups.findings import AlarmBounds, Finding, findings_of

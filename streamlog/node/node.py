@@ -34,11 +34,11 @@ from typing import Final
 
 from replication.errors import invariant
 from replication.group import ReplicatedGroup
+from replication.intervals import run_rounds
 from replication.ports import Listener, Ports
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
-from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
 from streamlog.model.errors import Reason, StreamlogError

@@ -22,7 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from replication.ports import Clock
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.cluster.problems import Problem
 from streamlog.model.histogram import Histogram

@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 
 from replication.group import GroupHost
 from replication.ports import CallFailed, Channel, ClientStream, Network, ServerStream, Service
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError

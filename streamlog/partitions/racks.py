@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 
 from replication.group import GroupHost
 from replication.ports import Network
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from replication.types import NodeId, Replica
 from streamlog.cluster.metadata.state import Node, NodeCondition
 from streamlog.cluster.view import ClusterView

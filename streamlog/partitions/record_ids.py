@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from replication.cluster_clock import ClusterClock
 from replication.errors import LogCorrupt, ReplicationError
 from replication.ports import Worker
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from replication.types import Offset, Term
 from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MAX, iterate_frames

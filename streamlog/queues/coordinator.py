@@ -17,7 +17,7 @@ from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Random
 from replication.raft.recovery_epochs import recovery_epoch_of
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.coordinators import Coordinators

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_filter import passes

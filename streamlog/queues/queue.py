@@ -16,7 +16,7 @@ from math import inf
 from typing import Final
 
 from replication.ports import Clock, Random
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings import queue as limits

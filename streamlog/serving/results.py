@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar
 from google.protobuf.message import Message
 
 from replication.ports import ServerStream
-from replication.transport.tasks import end
+from replication.tasks import end
 from replication.wakeup import Wakeup
 from streamlog.model.errors import StreamlogError
 from streamlog.serving.error_mapping import to_call_failed

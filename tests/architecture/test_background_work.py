@@ -22,7 +22,7 @@ EXEMPT = {
     "replication/background.py:start_background": ENDS_THE_NODE,
     "replication/multiraft/host.py:__init__": ENDS_THE_NODE,
     "replication/transport/peers.py:__init__": ENDS_THE_NODE,
-    "replication/transport/tasks.py:start": ENDS_THE_NODE,
+    "replication/tasks.py:start": ENDS_THE_NODE,
     "streamlog/node/process.py:_end_of": ENDS_THE_NODE,
     "streamlog/node/process.py:_run": ENDS_THE_NODE,
     "streamlog/cluster/cluster.py:_spawn": ENDS_THE_NODE,

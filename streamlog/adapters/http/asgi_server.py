@@ -16,7 +16,7 @@ from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from replication.background import start_background
-from replication.transport.tasks import end
+from replication.tasks import end
 from streamlog.adapters.http.certificate import HttpsCertificate
 from streamlog.model.shares import Shares
 

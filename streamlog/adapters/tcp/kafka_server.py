@@ -24,7 +24,7 @@ from replication.ports import (
     StatusCode,
     StreamHandler,
 )
-from replication.transport.tasks import TaskOwner, end
+from replication.tasks import TaskOwner, end
 from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
 from streamlog.adapters.tls.certificates import ListenerTls

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from replication.ports import CallFailed, Clock, FramedStream, UnaryHandler
-from replication.transport.tasks import TaskOwner, settled
+from replication.tasks import TaskOwner, settled
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.access.session import Session

@@ -9,10 +9,10 @@ from contextlib import AbstractContextManager
 from typing import Final
 
 from replication.errors import invariant
+from replication.intervals import run_rounds
 from replication.ports import FramedStream, ServerStream, Service
 from streamlog.access.access import Access
 from streamlog.access.audit import address_of
-from streamlog.cluster.intervals import run_rounds
 from streamlog.model.access.rules import KAFKA_RULES
 from streamlog.model.errors import StreamlogError
 from streamlog.model.log_limit import LogLimit

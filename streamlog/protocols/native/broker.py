@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
+from replication.intervals import run_rounds
 from replication.ports import (
     Call,
     Disk,
@@ -25,9 +26,8 @@ from replication.ports import (
     UnaryHandler,
     Worker,
 )
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.intervals import run_rounds
 from streamlog.cluster.problems import NodeProblems
 from streamlog.groups.groups import Groups
 from streamlog.groups.lag import GroupLagReader

@@ -11,7 +11,7 @@ from replication.cluster_clock import ClusterClock
 from replication.errors import StateMachineFailed
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.coordinators import Coordinators

@@ -12,9 +12,9 @@ from typing import Final
 
 from google.protobuf.empty_pb2 import Empty
 
+from replication.intervals import gather_bounded
 from streamlog.access.access import Access
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.intervals import gather_bounded
 from streamlog.cluster.leadership import RETURNS_CONCURRENT
 from streamlog.cluster.metadata.state import Partition
 from streamlog.model.access.rules import Usage

@@ -10,7 +10,7 @@ import uvloop
 
 from replication.background import start_background
 from replication.errors import StorageFailed
-from replication.transport.tasks import TaskOwner
+from replication.tasks import TaskOwner
 from streamlog.adapters.defects import defects_reported_to
 from streamlog.model.errors import Reason, StreamlogError
 

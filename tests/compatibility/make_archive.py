@@ -39,11 +39,15 @@ from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, 
 from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
-from tests.fakes.kafka_batches import COMPRESSIONS, KINDS, Event
-from tests.fakes.kafka_traffic import aiokafka_write, confluent_consumer, confluent_write
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENT
-from tests.fakes.raw_client import RawNode, good_batch
+from tests.support.kafka_batches import COMPRESSIONS, KINDS, Event
+from tests.support.patience import PATIENT
+from tests.support.processes.kafka_traffic import (
+    aiokafka_write,
+    confluent_consumer,
+    confluent_write,
+)
+from tests.support.processes.node_processes import until
+from tests.support.processes.raw_client import RawNode, good_batch
 
 SETTINGS: Final = {
     "STREAMLOG_JOURNAL_FILE_BYTES": "1048576",

@@ -3,8 +3,8 @@
 import asyncio
 
 from streamlog.client import Client
-from tests.fakes.node_processes import WAIT_SECONDS
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import WAIT_SECONDS
 
 QUEUE, DEAD_LETTERS = "work", "work.dlq"
 

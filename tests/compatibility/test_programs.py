@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.cli_shell import TIMEOUT_S
+from tests.support.processes.cli_shell import TIMEOUT_S
 
 FOLDER = Path(__file__).parent
 PROGRAMS = [FOLDER / "programs" / name for name in ("blocking.py", "with_asyncio.py")]

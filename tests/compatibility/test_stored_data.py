@@ -23,11 +23,11 @@ from tests.compatibility.make_archive import (
     send_again,
 )
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
-from tests.fakes.cli_shell import Shell
-from tests.fakes.kafka_traffic import confluent_consumer, confluent_read
-from tests.fakes.node_processes import WAIT_SECONDS, until
-from tests.fakes.patience import PATIENT
-from tests.fakes.raw_client import RawNode
+from tests.support.patience import PATIENT
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.kafka_traffic import confluent_consumer, confluent_read
+from tests.support.processes.node_processes import WAIT_SECONDS, until
+from tests.support.processes.raw_client import RawNode
 
 pytestmark = pytest.mark.long
 

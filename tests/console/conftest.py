@@ -12,7 +12,7 @@ from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
 from tests.console.chromium import PATIENCE_MS, chromium
 from tests.console.shop import open_shop
-from tests.fakes.console_process import console
+from tests.support.processes.console_process import console
 
 expect.set_options(timeout=PATIENCE_MS)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from streamlog.tools.local_cluster import LocalCluster, forget_client_variables
 from tests.console.chromium import WIDTHS, chromium, settle
 from tests.console.shop import open_shop, run_shop
-from tests.fakes.console_process import console
+from tests.support.processes.console_process import console
 
 FOLDER = Path(__file__).parents[2] / "docs" / "pictures"
 PICTURES = {

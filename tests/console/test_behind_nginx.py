@@ -14,8 +14,8 @@ from playwright.sync_api import expect
 
 from streamlog.tools.local_cluster import ADMIN, LocalCluster, free_ports
 from tests.console.chromium import PATIENCE_MS, SITE
-from tests.fakes.console_process import console
-from tests.fakes.node_processes import WAIT_SECONDS, until
+from tests.support.processes.console_process import console
+from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 PREFIX = "/ops/streamlog"
 NAMED = "proxy_set_header X-Forwarded-Prefix {prefix}; proxy_set_header Host $http_host;"

@@ -11,8 +11,8 @@ from playwright.sync_api import expect
 from streamlog.tools.console.application import PAGES
 from streamlog.tools.console.rendering import url
 from tests.console.chromium import WIDTHS, settle
-from tests.fakes.console_markup import SHOWN, plant
-from tests.fakes.console_process import Visitor
+from tests.support.console_markup import SHOWN, plant
+from tests.support.processes.console_process import Visitor
 
 FIELDS = {"topic": "orders", "group": "billing", "queue": "send-email", "to": "start"}
 EVERY_PAGE = [url(path, **FIELDS) for path in PAGES if path not in ("/topic/tail", "/record/value")]

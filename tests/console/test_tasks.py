@@ -12,7 +12,7 @@ from streamlog.client import Client
 from streamlog.tools.local_cluster import LocalCluster
 from tests.console.chromium import settle
 from tests.console.shop import BAD_ORDER, FAILED_EMAILS
-from tests.fakes.console_process import console
+from tests.support.processes.console_process import console
 
 
 def press(page, target):

@@ -11,8 +11,8 @@ from streamlog.client import Acl, Operation, ResourceType, Security
 from streamlog.client.spark import StreamlogDataSource
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.node_processes import until
 from tests.integration.test_examples import EVERYWHERE, compiled, pieces
+from tests.support.processes.node_processes import until
 
 PAGE = Path(__file__).parents[2] / "docs" / "developers" / "analytics.md"
 WAIT_S = 300

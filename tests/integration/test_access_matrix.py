@@ -27,10 +27,10 @@ from streamlog.model.access.entries import User, new_api_key
 from streamlog.model.access.rules import RULES, Callers
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.closed_world import Method, acl
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENT
-from tests.fakes.raw_client import good_batch
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import until
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.closed_world import Method, acl
 
 PROTO = Path(__file__).parents[2] / "proto"
 ORDERS = {"topic_id": 1}

@@ -25,7 +25,7 @@ from streamlog.client import (
 )
 from streamlog.client.arrow import pipeline
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.node_processes import until
+from tests.support.processes.node_processes import until
 
 RECORDS = 1_206
 

@@ -6,7 +6,7 @@ import sys
 import grpc
 import pytest
 
-from tests.fakes.node_processes import WAIT_SECONDS, nodes
+from tests.support.processes.node_processes import WAIT_SECONDS, nodes
 
 PRELUDE = """
 import asyncio, runpy, sys, threading

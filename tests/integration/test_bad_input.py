@@ -13,7 +13,14 @@ from streamlog.adapters.grpc.options import MESSAGE_BYTES_MAX, MESSAGE_SLACK_BYT
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import error_pb2
 from streamlog.v1 import log_service_pb2 as log
-from tests.fakes.raw_client import FORMAT_NONE, FORMAT_ZSTD, TOPIC, RawNode, good_batch, raw_node
+from tests.support.processes.raw_client import (
+    FORMAT_NONE,
+    FORMAT_ZSTD,
+    TOPIC,
+    RawNode,
+    good_batch,
+    raw_node,
+)
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,14 @@ from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import log_service_pb2 as log
 from streamlog.v1 import record_pb2
 from streamlog.v1 import record_service_pb2 as plain
-from tests.fakes.raw_client import FORMAT_NONE, FORMAT_ZSTD, TOPIC, RawNode, good_batch, raw_node
+from tests.support.processes.raw_client import (
+    FORMAT_NONE,
+    FORMAT_ZSTD,
+    TOPIC,
+    RawNode,
+    good_batch,
+    raw_node,
+)
 
 BAD = b"\xff\xff\xff"
 UNARY = (

@@ -16,8 +16,8 @@ import pytest
 from streamlog.model.settings.address import port_of
 from streamlog.tools.certs import authority, directory
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
-from tests.fakes.node_processes import WAIT_SECONDS, until
-from tests.fakes.openssl_certificates import certify
+from tests.support.processes.node_processes import WAIT_SECONDS, until
+from tests.support.processes.openssl_certificates import certify
 
 
 def served(port):

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fakes.cli_shell import TIMEOUT_S, Shell, dev
-from tests.fakes.node_processes import free_addresses, until
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell, dev
+from tests.support.processes.node_processes import free_addresses, until
 
 STOPPED = b"interrupted: 2 records are stored, --from-line 3 goes on\n"
 ENDLESSLY_PATIENT = (

@@ -11,7 +11,7 @@ from streamlog.cli.main import build
 from streamlog.cli.queues import schedule
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
-from tests.fakes.node_processes import until
+from tests.support.processes.node_processes import until
 
 
 def test_messages_are_added_listed_moved_and_cancelled(kafka_node, monkeypatch):

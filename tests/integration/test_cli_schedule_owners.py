@@ -9,9 +9,9 @@ from streamlog.cli.main import build
 from streamlog.client import Security
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.closed_world import acl
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import until
+from tests.support.simulated.closed_world import acl
 
 REASON = "the owner User:ann may not WRITE topic 't'"
 

@@ -19,8 +19,8 @@ import pytest_asyncio
 
 from streamlog.client import Consumer, Producer
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.cli_shell import COMMAND, TIMEOUT_S, Shell, dev
-from tests.fakes.node_processes import until
+from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S, Shell, dev
+from tests.support.processes.node_processes import until
 
 pytestmark = pytest.mark.long
 

@@ -15,7 +15,7 @@ import pytest
 
 from streamlog.client.sync import Consumer
 from streamlog.tools.local_cluster import free_ports
-from tests.fakes.node_processes import until
+from tests.support.processes.node_processes import until
 
 PATIENCE_S = 60
 

@@ -21,7 +21,7 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.patience import PATIENCE_S, PATIENT
+from tests.support.patience import PATIENCE_S, PATIENT
 
 SILENCE_MS = 60_000
 

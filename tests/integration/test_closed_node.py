@@ -36,8 +36,8 @@ from streamlog.model.settings.address import port_of
 from streamlog.tools.certs import authority, directory, files
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
 from streamlog.v1.access_service_pb2 import WhoAmIResponse
-from tests.fakes.oidc_provider import AUDIENCE, Provider, claims_of
-from tests.fakes.patience import PATIENCE_S, PATIENT, until
+from tests.support.fakes.oidc_provider import AUDIENCE, Provider, claims_of
+from tests.support.patience import PATIENCE_S, PATIENT, until
 
 MARKER = "Zq7marker"
 OPTIONS = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]

@@ -18,9 +18,9 @@ from streamlog.client.sync import Client
 from streamlog.tools.console import search
 from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
 from streamlog.tools.console.sessions import KEPT_MAX
-from tests.fakes.console_markup import MARKUP, OTHERS, SHOWN, plant
-from tests.fakes.console_process import COMMAND, Visitor, console, text_of
-from tests.fakes.node_processes import free_addresses
+from tests.support.console_markup import MARKUP, OTHERS, SHOWN, plant
+from tests.support.processes.console_process import COMMAND, Visitor, console, text_of
+from tests.support.processes.node_processes import free_addresses
 
 ACTIONS = [(path, action) for path, page in PAGES.items() for action in page.actions]
 

@@ -14,8 +14,8 @@ from streamlog.client.sync import Client
 from streamlog.tools.console import sessions
 from streamlog.tools.console.application import PAGES
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
-from tests.fakes.console_process import Visitor, console, text_of
-from tests.fakes.node_processes import until
+from tests.support.processes.console_process import Visitor, console, text_of
+from tests.support.processes.node_processes import until
 
 PASSWORD = "correct horse"
 HIDDEN = {"topic": "hidden", "group": "hidden", "queue": "hidden"}

@@ -13,8 +13,8 @@ import pytest
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.console_process import Visitor, console, text_of
-from tests.fakes.node_processes import until
+from tests.support.processes.console_process import Visitor, console, text_of
+from tests.support.processes.node_processes import until
 
 
 @pytest.fixture(scope="module")

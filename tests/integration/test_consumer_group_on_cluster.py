@@ -12,7 +12,7 @@ import pytest
 from streamlog.client import Admin, CallPolicy, Consumer, Producer, TopicPartition, WrongUse
 from streamlog.client.sync import Consumer as BlockingConsumer
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
 
 PARTITIONS = 6
 PATIENCE_S = 120.0

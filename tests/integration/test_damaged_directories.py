@@ -19,8 +19,8 @@ import pytest
 from streamlog.cli.main import build
 from streamlog.client.sync import Admin, Producer
 from streamlog.model.command_failure import CommandFailed
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 pytestmark = pytest.mark.long
 

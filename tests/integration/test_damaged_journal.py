@@ -19,8 +19,8 @@ from streamlog.storage.journal.frame import (
     padded,
     salt,
 )
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 pytestmark = pytest.mark.long
 

@@ -20,8 +20,8 @@ from streamlog.cli import profiles
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster, _is_free
-from tests.fakes.cli_shell import Shell
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 TIMEOUT_S = 120
 

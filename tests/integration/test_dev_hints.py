@@ -11,8 +11,8 @@ from confluent_kafka import Producer
 from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.connections.tls import TlsFiles
 from streamlog.client.transport import TransportError
-from tests.fakes.node_processes import free_addresses, until
 from tests.integration.test_dev_cluster import TIMEOUT_S, dev, until_greeted
+from tests.support.processes.node_processes import free_addresses, until
 
 
 def test_dev_prints_each_warning_about_a_kafka_client_once(tmp_path, monkeypatch):

@@ -31,9 +31,9 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.certs import directory, files
 from streamlog.tools.doctor.survey import Survey
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.cli_shell import dev
-from tests.fakes.doctor_commands import proves
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
+from tests.support.doctor_commands import proves
+from tests.support.processes.cli_shell import dev
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 SECRET = "pl4nted"
 

@@ -17,7 +17,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
 from streamlog.client.sync import Client
 from streamlog.v1 import record_pb2
-from tests.fakes.cli_shell import TIMEOUT_S, Shell
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell
 
 ORDERS = 1_200
 READERS = {

@@ -22,7 +22,7 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.tools.local_cluster import LocalCluster, serves
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ import pytest
 from streamlog.client import Admin, ClientError, Consumer, Producer
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
 
 pytestmark = pytest.mark.long
 

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from streamlog.client.sync import Admin
-from tests.fakes.cli_shell import TIMEOUT_S, Shell, dev
-from tests.fakes.node_processes import until
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell, dev
+from tests.support.processes.node_processes import until
 
 pytestmark = pytest.mark.long
 

@@ -131,7 +131,7 @@ class Members:
                 [
                     sys.executable,
                     "-m",
-                    "tests.fakes.group_member_process",
+                    "tests.support.processes.group_member_process",
                     self._bootstrap,
                     GROUP,
                     TOPIC,

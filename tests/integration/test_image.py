@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.fakes.container_build import BuildFailed, ImageBuild, Layer, refusal
+from tests.support.processes.container_build import BuildFailed, ImageBuild, Layer, refusal
 
 ROOT = Path(__file__).parents[2]
 CONTAINERFILE = ROOT / "deploy" / "image" / "Containerfile"

@@ -19,9 +19,9 @@ from streamlog.client import Acl, OffsetAndMetadata, Operation, Producer, Resour
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.local_cluster import LocalCluster, free_ports
-from tests.fakes.kafka_import import Migration, results
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S, PATIENT
+from tests.support.patience import PATIENCE_S, PATIENT
+from tests.support.processes.kafka_import import Migration, results
+from tests.support.processes.node_processes import until
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from confluent_kafka import KafkaException, Producer, TopicCollection, TopicPart
 from confluent_kafka import admin as rd
 
 from streamlog.client import Admin
-from tests.fakes import kafka_traffic as traffic
-from tests.fakes.kafka_batches import KINDS
-from tests.fakes.patience import PATIENCE_S, PATIENT
+from tests.support.kafka_batches import KINDS
+from tests.support.patience import PATIENCE_S, PATIENT
+from tests.support.processes import kafka_traffic as traffic
 
 
 @pytest.fixture

@@ -12,11 +12,11 @@ from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, TopicP
 from confluent_kafka.admin import AdminClient
 
 from streamlog.client import Admin, Consumer, MembershipRefused, OffsetAndMetadata
-from tests.fakes.cli_shell import Shell
-from tests.fakes.kafka_batches import Event
-from tests.fakes.kafka_traffic import native_write
-from tests.fakes.node_processes import WAIT_SECONDS, until
-from tests.fakes.patience import PATIENT
+from tests.support.kafka_batches import Event
+from tests.support.patience import PATIENT
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.kafka_traffic import native_write
+from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 
 from streamlog.client import Admin, Consumer, Producer
-from tests.fakes.patience import PATIENCE_S, PATIENT, until
+from tests.support.patience import PATIENCE_S, PATIENT, until
 
 
 class Group:

@@ -17,8 +17,8 @@ from streamlog.adapters.identity.jwt_keys import LEEWAY_MS
 from streamlog.cli.node.dev_access import provide_api_key
 from streamlog.client.sync import Admin
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.node_processes import until
 
 
 class ClosedNode(LocalCluster):

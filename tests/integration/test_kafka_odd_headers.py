@@ -7,10 +7,10 @@ from jepsen_like.kafka_wire import response_of
 from streamlog.client.sync import Client
 from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages import produce
-from tests.fakes.cli_shell import Shell
-from tests.fakes.console_process import Visitor, console
-from tests.fakes.kafka_batches import ODD_HEADERS, ODD_HEADERS_AS_TEXT, Event, batch
-from tests.fakes.node_processes import WAIT_SECONDS, until
+from tests.support.kafka_batches import ODD_HEADERS, ODD_HEADERS_AS_TEXT, Event, batch
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.console_process import Visitor, console
+from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 
 def stored_at(address, topic, records):

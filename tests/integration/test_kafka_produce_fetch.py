@@ -8,11 +8,11 @@ import pytest
 
 from streamlog.client import Admin
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes import kafka_traffic as traffic
-from tests.fakes.cli_shell import Shell
-from tests.fakes.kafka_batches import BASE_MS, COMPRESSIONS, KINDS, Event
-from tests.fakes.node_processes import WAIT_SECONDS, until
-from tests.fakes.patience import PATIENT
+from tests.support.kafka_batches import BASE_MS, COMPRESSIONS, KINDS, Event
+from tests.support.patience import PATIENT
+from tests.support.processes import kafka_traffic as traffic
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 READERS = (traffic.confluent_read, traffic.aiokafka_read, traffic.native_read)
 

@@ -5,7 +5,7 @@ from uuid import uuid4
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from streamlog.client.sync import Client
-from tests.fakes.patience import deadline
+from tests.support.patience import deadline
 
 
 def member(node, name, mode):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from streamlog.client.sync import Admin, Client
-from tests.fakes.node_processes import NodeProcess, free_addresses, nodes
+from tests.support.processes.node_processes import NodeProcess, free_addresses, nodes
 
 
 def test_a_node_serves_clients_at_each_listener(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from streamlog.client.sync import Client
-from tests.fakes.cli_shell import Shell
 from tests.integration.test_readme_tour import looks_like, steps
+from tests.support.processes.cli_shell import Shell
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorials" / "load-a-file.md"
 

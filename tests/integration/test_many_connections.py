@@ -13,7 +13,7 @@ import pytest
 
 from benchmarks.connections import measure
 from streamlog.client import Admin, CallPolicy, ConnectionLost, Producer
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 pytestmark = pytest.mark.long
 

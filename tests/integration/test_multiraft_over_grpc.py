@@ -21,8 +21,8 @@ from streamlog.adapters.clock import RealClock
 from streamlog.adapters.network import NodeNetwork
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.tools.local_cluster import free_ports
-from tests.fakes.memory_store import MemoryDisk, MemoryStore
-from tests.fakes.multiraft_cluster import directory_of, replica
+from tests.support.fakes.memory_store import MemoryDisk, MemoryStore
+from tests.support.simulated.multiraft_cluster import directory_of, replica
 
 GROUP = GroupId(7)
 NODES = (1, 2, 3)

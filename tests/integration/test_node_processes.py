@@ -11,8 +11,14 @@ from pathlib import Path
 import grpc
 import pytest
 
-from tests.fakes.forwarded_port import forwarded
-from tests.fakes.node_processes import WAIT_SECONDS, NodeProcess, free_addresses, nodes, until
+from tests.support.processes.forwarded_port import forwarded
+from tests.support.processes.node_processes import (
+    WAIT_SECONDS,
+    NodeProcess,
+    free_addresses,
+    nodes,
+    until,
+)
 
 pytestmark = pytest.mark.long
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from streamlog.client.sync import Producer
-from tests.fakes.cli_shell import Shell
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 pytestmark = pytest.mark.long
 

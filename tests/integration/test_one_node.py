@@ -26,7 +26,7 @@ from streamlog.client import (
     WrongUse,
 )
 from streamlog.client.sync import HANDOVER_RECORDS_MAX, Admin, Consumer, Producer
-from tests.fakes.node_processes import until
+from tests.support.processes.node_processes import until
 
 SILENCE_MS = 60_000
 HOUR_MS = 3_600_000

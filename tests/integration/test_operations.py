@@ -30,7 +30,7 @@ from streamlog.node.node import build_node
 from streamlog.node.operations import Operations
 from streamlog.tools.local_cluster import free_ports
 from streamlog.v1 import admin_service_pb2 as admin
-from tests.fakes.node_processes import WAIT_SECONDS, NodeProcess, until
+from tests.support.processes.node_processes import WAIT_SECONDS, NodeProcess, until
 
 pytestmark = pytest.mark.long
 

@@ -18,8 +18,8 @@ from typing import Any, TypeVar
 import pytest
 
 from streamlog.client import Admin, ClientError, Consumer, Producer, TopicPartition
-from tests.fakes.cli_shell import Shell, until_connected
-from tests.fakes.node_processes import NodeProcess, free_addresses
+from tests.support.processes.cli_shell import Shell, until_connected
+from tests.support.processes.node_processes import NodeProcess, free_addresses
 
 pytestmark = pytest.mark.long
 

@@ -20,7 +20,7 @@ from streamlog.v1.record_service_pb2 import (
     SubscribeRequest,
     SubscribeResponse,
 )
-from tests.fakes.plain_client import Stub
+from tests.support.processes.plain_client import Stub
 
 pytestmark = pytest.mark.long
 

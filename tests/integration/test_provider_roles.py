@@ -12,10 +12,10 @@ from streamlog.client import Acl, Operation, ResourceType, RoleMember, Security
 from streamlog.client.sync import Admin
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
-from tests.fakes.console_process import Visitor, console
-from tests.fakes.oidc_provider import AUDIENCE, Provider
-from tests.fakes.patience import PATIENCE_S
 from tests.integration.test_closed_node import Node
+from tests.support.fakes.oidc_provider import AUDIENCE, Provider
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.console_process import Visitor, console
 
 ROLES = [
     "/engineering/data",

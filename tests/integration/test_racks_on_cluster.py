@@ -13,8 +13,8 @@ import pytest
 from streamlog.cli import entry
 from streamlog.client.sync import Admin, Consumer, Producer
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.node_processes import WAIT_SECONDS
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import WAIT_SECONDS
 
 
 class RackCluster(LocalCluster):

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.fakes.node_processes import free_addresses
+from tests.support.processes.node_processes import free_addresses
 
 ROOT = Path(__file__).parents[2]
 EXPECTED = {

@@ -14,7 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from streamlog.client import Admin, Consumer, Producer, TopicPartition
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.cli_shell import Shell
+from tests.support.processes.cli_shell import Shell
 
 pytestmark = pytest.mark.long
 

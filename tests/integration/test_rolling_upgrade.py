@@ -10,9 +10,9 @@ import streamlog
 from streamlog.client import ClientError
 from streamlog.client.sync import Admin, Client, Producer
 from streamlog.model import cluster_version
-from tests.fakes.cli_shell import Shell
-from tests.fakes.node_processes import NodeProcess, nodes, until
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.node_processes import NodeProcess, nodes, until
 
 pytestmark = pytest.mark.long
 

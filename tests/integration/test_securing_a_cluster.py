@@ -18,9 +18,9 @@ from streamlog.cli import entry
 from streamlog.client import Security
 from streamlog.client.sync import Admin, Client, Producer
 from streamlog.tools.certs import directory
-from tests.fakes.cli_shell import UNDECIDED, Shell
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
-from tests.fakes.patience import PATIENT
+from tests.support.patience import PATIENT
+from tests.support.processes.cli_shell import UNDECIDED, Shell
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 PAGE = (Path(__file__).parents[2] / "docs/operators/securing-a-cluster.md").read_text()
 RELEASE_BEFORE = """

@@ -16,7 +16,7 @@ from streamlog.model import status_details
 from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1.log_service_pb2 import OffsetSpec
 from streamlog.v1.record_service_pb2 import PublishRecord, PublishRequest, SubscribeRequest
-from tests.fakes.plain_client import Stub
+from tests.support.processes.plain_client import Stub
 
 pytestmark = pytest.mark.long
 

@@ -15,9 +15,9 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from streamlog.client.sync import Client
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S
-from tests.fakes.sqs_gateway import gateway
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.node_processes import until
+from tests.support.processes.sqs_gateway import gateway
 
 ALL = {"MessageSystemAttributeNames": ["All"], "MessageAttributeNames": ["All"]}
 COLOR = {"color": {"DataType": "String", "StringValue": "red"}}

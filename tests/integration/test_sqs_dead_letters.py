@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from tests.fakes.doctor_commands import proves
-from tests.fakes.node_processes import until
 from tests.integration import test_sqs
 from tests.integration.test_doctor import typed
 from tests.integration.test_sqs import fail, finished
+from tests.support.doctor_commands import proves
+from tests.support.processes.node_processes import until
 
 gateways, sqs, native, make = test_sqs.gateways, test_sqs.sqs, test_sqs.native, test_sqs.make
 

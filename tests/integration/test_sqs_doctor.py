@@ -4,9 +4,9 @@ import json
 from uuid import uuid4
 
 from streamlog.tools.doctor import subscriptions
-from tests.fakes.node_processes import until
 from tests.integration import test_sqs, test_sqs_dead_letters
 from tests.integration.test_sqs import fifo_topic, subscribe
+from tests.support.processes.node_processes import until
 
 gateways, native, make = test_sqs.gateways, test_sqs.native, test_sqs.make
 sqs, sns, run = test_sqs.sqs, test_sqs.sns, test_sqs_dead_letters.run

@@ -11,9 +11,9 @@ from botocore.exceptions import ClientError
 from streamlog.client import Acl, Operation, Quota, ResourceType
 from streamlog.client.sync import Admin
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
-from tests.fakes.node_processes import until
-from tests.fakes.sqs_gateway import gateway
+from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S
+from tests.support.processes.node_processes import until
+from tests.support.processes.sqs_gateway import gateway
 
 TOPIC, GROUP = ResourceType.TOPIC, ResourceType.GROUP
 

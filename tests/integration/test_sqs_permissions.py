@@ -13,10 +13,10 @@ import pytest
 
 from streamlog.client import Acl, Binding, HeaderCondition, Operation, Security, User
 from streamlog.client.sync import Admin
-from tests.fakes.node_processes import until
 from tests.integration import test_sqs_keys
 from tests.integration.test_doctor import typed
 from tests.integration.test_sqs_keys import GROUP, TOPIC, code, sender
+from tests.support.processes.node_processes import until
 
 site = test_sqs_keys.site
 READ, WRITE, DELETE = Operation.READ, Operation.WRITE, Operation.DELETE

@@ -17,7 +17,7 @@ from streamlog.client.sync import Admin
 from streamlog.gateways.sqs import application, moves
 from streamlog.gateways.sqs.keys import Keys
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 CONNECTIONS, MEMORY_BYTES, MOVES = 32, 1 << 20, 8
 ARN = "arn:aws:sqs:us-east-1:123456789012:"

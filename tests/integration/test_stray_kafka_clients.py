@@ -11,8 +11,8 @@ from confluent_kafka import Producer
 from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.sync import Admin
 from streamlog.client.transport import TransportError
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.node_processes import until
 
 WARNING = "kafka_client_at_grpc_port"
 

@@ -22,7 +22,7 @@ import pytest
 
 from streamlog.client import compiled
 from streamlog.tools.local_cluster import free_ports
-from tests.fakes.node_processes import nodes
+from tests.support.processes.node_processes import nodes
 
 pytestmark = pytest.mark.long
 

@@ -16,9 +16,9 @@ from aiokafka.record.default_records import _DefaultRecordBatchBuilderPy
 from streamlog.cli.imports import partition_copy
 from streamlog.cli.imports.source import kafka_admin
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.kafka_import import Migration, results
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.kafka_import import Migration, results
+from tests.support.processes.node_processes import until
 
 
 @pytest.fixture

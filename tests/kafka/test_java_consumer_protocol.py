@@ -5,7 +5,7 @@ from pathlib import Path
 from subprocess import PIPE
 
 from streamlog.client import Admin, Consumer, Producer
-from tests.fakes.patience import PATIENCE_S, PATIENT
+from tests.support.patience import PATIENCE_S, PATIENT
 
 NAME = "new-protocol"
 

@@ -7,7 +7,7 @@ from subprocess import PIPE
 
 from streamlog.client import Admin, Producer
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.patience import PATIENCE_S, PATIENT, until
+from tests.support.patience import PATIENCE_S, PATIENT, until
 
 NAME = "work"
 

@@ -9,8 +9,8 @@ import pytest
 
 from streamlog.tools.certs import files
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.cli_shell import Shell
-from tests.fakes.node_processes import until
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.node_processes import until
 
 CLASSES = {
     "acls": "AclCommand",

@@ -15,9 +15,9 @@ import pytest
 
 from streamlog.client import TimeLimitExceeded
 from streamlog.client.sync import Client
-from tests.fakes.cli_shell import COMMAND
-from tests.fakes.node_processes import until
 from tests.integration.conftest import bootstrap, topic
+from tests.support.processes.cli_shell import COMMAND
+from tests.support.processes.node_processes import until
 
 PATIENCE_S = 60
 HANDLERS = """

@@ -7,7 +7,7 @@ import pytest
 from streamlog.cli.node.dev_access import provide_api_key
 from streamlog.tools import local_cluster
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.sqs_gateway import aws_variables, gateway
+from tests.support.processes.sqs_gateway import aws_variables, gateway
 
 local_cluster.START_TIMEOUT_S = 300
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from streamlog.tools import local_cluster
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.sqs_gateway import aws_variables, gateway
+from tests.support.processes.sqs_gateway import aws_variables, gateway
 
 URL = "http://localhost:5000"
 """The suite compares URLs with this."""

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from benchmarks.peers.peer import require
-from tests.fakes.cli_shell import TIMEOUT_S
+from tests.support.processes.cli_shell import TIMEOUT_S
 
 AWS = os.environ.get("AWS_CLI", "/usr/bin/aws")
 

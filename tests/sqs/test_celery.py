@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fakes.cli_shell import TIMEOUT_S
-from tests.fakes.node_processes import until
+from tests.support.processes.cli_shell import TIMEOUT_S
+from tests.support.processes.node_processes import until
 
 HERE = Path(__file__).parent
 

@@ -15,9 +15,9 @@ from streamlog.adapters.process import reserve_descriptors
 from streamlog.client import Admin
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S
-from tests.fakes.sqs_gateway import gateway
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.node_processes import until
+from tests.support.processes.sqs_gateway import gateway
 
 POLLS, GROUPS, EACH = 2_000, 4, 150
 

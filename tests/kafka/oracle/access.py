@@ -1,9 +1,9 @@
 """Conversations on users, logins and rights."""
 
 from streamlog.model.access.scram import SHA_256, ScramClient
-from tests.fakes.closed_world import PASSWORD, salted
-from tests.fakes.kafka_batches import batch
 from tests.kafka.oracle import admin, groups, records, share
+from tests.support.kafka_batches import batch
+from tests.support.simulated.closed_world import PASSWORD, salted
 
 ANY = 1
 TOPIC, GROUP, CLUSTER = 2, 3, 4

@@ -9,9 +9,9 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages.create_acls import AclCreation, CreateAclsRequest
 from streamlog.protocols.kafka.messages.describe_acls import DescribeAclsRequest
-from tests.fakes.kafka_world import ClosedKafkaWorld
-from tests.fakes.node_processes import WAIT_SECONDS
 from tests.kafka.oracle import access
+from tests.support.processes.node_processes import WAIT_SECONDS
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 
 class SimulatedNode(ExitStack):

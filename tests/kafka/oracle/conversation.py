@@ -5,7 +5,7 @@ import time
 from dataclasses import fields, is_dataclass
 
 from streamlog.protocols.kafka.documentation import message_classes
-from tests.fakes.kafka_batches import read_batches
+from tests.support.kafka_batches import read_batches
 
 REQUESTS = {each.__name__.removesuffix("Request"): each for each in message_classes("Request")}
 OLDEST, NEWEST = 0, sys.maxsize

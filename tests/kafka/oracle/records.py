@@ -1,6 +1,6 @@
 """Conversations on records."""
 
-from tests.fakes.kafka_batches import BASE_MS, COMPRESSIONS, Event, batch
+from tests.support.kafka_batches import BASE_MS, COMPRESSIONS, Event, batch
 
 KEPT = [("retention.ms", "-1")]
 UNKNOWN_ID = b"?" * 16

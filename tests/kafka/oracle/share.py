@@ -1,8 +1,8 @@
 """A conversation of a share consumer."""
 
 from streamlog.protocols.kafka.share.acknowledgements import ACCEPT, REJECT, RELEASE
-from tests.fakes.kafka_batches import Event, batch
 from tests.kafka.oracle import groups, records
+from tests.support.kafka_batches import Event, batch
 
 MEMBER = {"group_id": "~g", "member_id": "bWVtYmVybWVtYmVybWVtYg"}
 """Kafka wants a UUID."""

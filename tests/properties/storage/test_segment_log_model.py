@@ -18,7 +18,7 @@ from replication.types import Offset
 from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
-from tests.fakes.segment_harness import Batch, ModelLog, SegmentHarness, turns
+from tests.support.simulated.segment_harness import Batch, ModelLog, SegmentHarness, turns
 
 TIMES = st.integers(min_value=900, max_value=1_100)
 SHARES = st.integers(min_value=0, max_value=1_000)

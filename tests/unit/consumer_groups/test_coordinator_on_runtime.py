@@ -23,8 +23,8 @@ from replication.types import (
     ReplicaId,
 )
 from streamlog.groups.machine import GroupMachine
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryCodec
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryCodec
 from tests.unit.consumer_groups.group_bench import NAME, A, B, catalog, orders, owned, positions
 
 LONG_MS = 60_000.0

@@ -28,7 +28,7 @@ from streamlog.node.resolved_settings import (
     unknown_variables,
 )
 from streamlog.node.setting_names import flag_of
-from tests.fakes.containerfile import Stage, read_stages
+from tests.support.processes.containerfile import Stage, read_stages
 
 ROOT = Path(__file__).parents[3]
 DEPLOY = ROOT / "deploy"

@@ -39,8 +39,8 @@ from streamlog.model.batch import (
 from streamlog.model.record_set import new_decompressor
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.record_pb2 import Header, Record, RecordSet
-from tests.fakes.codecs import needs_codec, using
-from tests.fakes.fake_nodes import TOPIC, Clock, FakeCluster
+from tests.support.codecs import needs_codec, using
+from tests.support.fakes.fake_nodes import TOPIC, Clock, FakeCluster
 
 pytestmark = needs_codec
 

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from streamlog.client import compiled
 from streamlog.model import kafka_records as python
-from tests.fakes.codecs import needs_codec
-from tests.fakes.kafka_batches import Event, record
+from tests.support.codecs import needs_codec
+from tests.support.kafka_batches import Event, record
 
 pytestmark = needs_codec
 

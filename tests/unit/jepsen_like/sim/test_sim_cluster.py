@@ -9,7 +9,7 @@ import pytest
 from jepsen_like.sim.options import EIO, FAULTS, ROT, STRUCK, SimOptions, draw_options
 from jepsen_like.sim.ports.network import SimNetwork
 from replication.types import NodeId
-from tests.fakes.counting_node import World
+from tests.support.simulated.counting_node import World
 
 
 def options(seed: int = 1) -> SimOptions:

@@ -27,8 +27,8 @@ from replication.types import (
     Term,
 )
 from streamlog.storage.entry_codec import BatchEntryCodec
-from tests.fakes.memory_store import Contents, Entry, MemoryDisk
-from tests.fakes.multiraft_cluster import Cluster, Node, Recorder, replica
+from tests.support.fakes.memory_store import Contents, Entry, MemoryDisk
+from tests.support.simulated.multiraft_cluster import Cluster, Node, Recorder, replica
 
 SEVEN = GroupId(7)
 MEMBERS = Membership((replica(1, 1), replica(2, 2), replica(3, 3)))

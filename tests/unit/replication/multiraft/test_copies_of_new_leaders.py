@@ -12,7 +12,7 @@ from replication.raft.effects import Role
 from replication.raft.events import CopyWanted
 from replication.transport.messages import BulkReceiver, InstallBegin
 from replication.types import GroupId, LogPosition, NodeId, Offset
-from tests.fakes.multiraft_cluster import Cluster, Node, Recorder
+from tests.support.simulated.multiraft_cluster import Cluster, Node, Recorder
 
 SEVEN = GroupId(7)
 

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from replication.types import GroupCreation, GroupId, Membership, ReplicaId
-from tests.fakes.multiraft_cluster import Cluster, replica
+from tests.support.simulated.multiraft_cluster import Cluster, replica
 
 pytestmark = pytest.mark.long
 

@@ -9,8 +9,8 @@ import pytest
 
 from replication.errors import ReplicationError
 from replication.types import GroupId, NodeId
-from tests.fakes.memory_store import MemoryDisk
-from tests.fakes.multiraft_cluster import Cluster
+from tests.support.fakes.memory_store import MemoryDisk
+from tests.support.simulated.multiraft_cluster import Cluster
 
 pytestmark = pytest.mark.long
 

@@ -24,7 +24,7 @@ from replication.raft.effects import Role
 from replication.raft.events import ReadRequested
 from replication.raft.messages import AppendEntries
 from replication.types import GroupId, Membership, NodeId, Offset, ReplicaId
-from tests.fakes.multiraft_cluster import Cluster, Recorder, replica
+from tests.support.simulated.multiraft_cluster import Cluster, Recorder, replica
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from replication.errors import NotLeader, RecoveryRefused, UnknownGroup
 from replication.group import ForcedRecovery
 from replication.raft.effects import Role
 from replication.types import GroupId, Membership, NodeId, ReplicaId
-from tests.fakes.memory_store import MemoryDisk
-from tests.fakes.multiraft_cluster import Cluster, replica
+from tests.support.fakes.memory_store import MemoryDisk
+from tests.support.simulated.multiraft_cluster import Cluster, replica
 
 SEVEN = GroupId(7)
 

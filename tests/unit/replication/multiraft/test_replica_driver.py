@@ -49,7 +49,7 @@ from replication.types import (
     Term,
     WriteSequence,
 )
-from tests.fakes.multiraft_cluster import Cluster, Recorder
+from tests.support.simulated.multiraft_cluster import Cluster, Recorder
 
 ONE = ReplicaId(1)
 TWO = ReplicaId(2)

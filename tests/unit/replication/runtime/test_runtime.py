@@ -39,8 +39,8 @@ from replication.types import (
     ReplicaId,
     Term,
 )
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryCodec
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryCodec
 
 Counts = Mapping[str, int]
 LONG_MS = 60_000.0

@@ -1,7 +1,7 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from tests.fakes.closed_world import ClosedWorld
+from tests.support.simulated.closed_world import ClosedWorld
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.model.access.entries import ApiKey, Quota, RoleMember, User
 from streamlog.model.cluster_version import ACCESS
 from streamlog.model.errors import StreamlogError
-from tests.fakes.closed_world import acl, credentials
+from tests.support.simulated.closed_world import acl, credentials
 
 
 def test_a_preview_tells_what_the_change_then_does(world):

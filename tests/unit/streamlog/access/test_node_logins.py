@@ -8,7 +8,7 @@ from streamlog.access.login import FAILURE_PAUSE_MS, LOGINS_PER_ADDRESS_MAX, TIM
 from streamlog.access.ports import Claims, KeysUnavailable, TokenRefused
 from streamlog.model.access import scram
 from streamlog.model.access.entries import User
-from tests.fakes.closed_world import PASSWORD, acl, credentials, salted
+from tests.support.simulated.closed_world import PASSWORD, acl, credentials, salted
 
 
 def begin(world, user, node=1):

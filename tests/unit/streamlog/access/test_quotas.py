@@ -12,8 +12,8 @@ from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.cluster.calls import refusal_of
 from streamlog.model.access.entries import Quota
 from streamlog.model.access.rules import KAFKA_RULES, RULES, Usage
-from tests.fakes.queue_world import QueueWorld
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.queue_world import QueueWorld
 
 VALUE = Random(1).randbytes(10_000)
 

@@ -4,8 +4,8 @@ import pytest
 
 from replication.ports import CallFailed
 from streamlog.model.access.entries import ApiKey, RoleMember, User
-from tests.fakes.closed_world import acl, credentials
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.closed_world import acl, credentials
 
 EARLIEST = "OFFSET_SPEC_EARLIEST"
 

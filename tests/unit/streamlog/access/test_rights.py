@@ -6,7 +6,7 @@ from replication.errors import InvariantViolation
 from replication.ports import CallFailed, Service
 from streamlog.access import control
 from streamlog.protocols.native import fetch
-from tests.fakes.closed_world import acl
+from tests.support.simulated.closed_world import acl
 
 
 def test_a_method_without_a_rule_is_not_served(make_world):

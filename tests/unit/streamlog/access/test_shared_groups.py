@@ -16,7 +16,7 @@ from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.fakes.kafka_group_world import kafka_group_world
+from tests.support.simulated.kafka_group_world import kafka_group_world
 
 
 @pytest.fixture

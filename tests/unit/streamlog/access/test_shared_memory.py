@@ -16,9 +16,9 @@ from streamlog.protocols.kafka.connection import SMALL_BYTES, Connection
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import FetchRequest
 from streamlog.protocols.native.records import subscribe
-from tests.fakes.kafka_batches import batch
-from tests.fakes.kafka_world import ClosedKafkaWorld
-from tests.fakes.raw_client import good_batch
+from tests.support.kafka_batches import batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 from tests.unit.streamlog.partitions.test_deduplication import WINDOW, World
 from tests.unit.streamlog.protocols.kafka.records.test_kafka_records import fetching, producing
 

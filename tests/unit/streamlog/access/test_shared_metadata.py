@@ -5,7 +5,7 @@ import pytest
 from replication.ports import CallFailed
 from streamlog.cluster.metadata import access, codec, topics
 from streamlog.model.access.entries import User
-from tests.fakes.closed_world import acl
+from tests.support.simulated.closed_world import acl
 
 
 def create(world, token, name, partitions=1):

@@ -15,7 +15,7 @@ import pytest
 
 from streamlog.adapters.identity import audit_file
 from streamlog.adapters.identity.audit_file import AuditFile
-from tests.fakes.patience import PATIENCE_S, until
+from tests.support.patience import PATIENCE_S, until
 
 
 @pytest.fixture

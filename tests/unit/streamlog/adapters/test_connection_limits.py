@@ -16,7 +16,7 @@ from replication.ports import Call, CallFailed, ServerStream, Service, StatusCod
 from streamlog.adapters.grpc import connection_limits
 from streamlog.adapters.grpc import server as grpc_server
 from streamlog.adapters.grpc.accepted_sockets import AcceptedSockets
-from tests.fakes.patience import PATIENCE_S, until
+from tests.support.patience import PATIENCE_S, until
 
 LOGIN = (("authorization", "Bearer good"),)
 OTHER_LOGIN = (("authorization", "Bearer other"),)

@@ -16,7 +16,7 @@ from streamlog.adapters.disk.disk import RealDisk
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX
 from streamlog.adapters.http.operations_server import OperationsServer
 from streamlog.adapters.process import TooFewDescriptors, open_connections, reserve_descriptors
-from tests.fakes.descriptors import no_free_descriptor
+from tests.support.processes.descriptors import no_free_descriptor
 
 PATIENCE_S = 60
 UNLIMITED = resource.RLIM_INFINITY

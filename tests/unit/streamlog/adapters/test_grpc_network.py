@@ -42,8 +42,8 @@ from streamlog.client.connections import grpc_transport
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import to_call_failed
-from tests.fakes.grpc_channel import GrpcChannel
-from tests.fakes.node_certificates import shared_config
+from tests.support.processes.grpc_channel import GrpcChannel
+from tests.support.processes.node_certificates import shared_config
 
 pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
 

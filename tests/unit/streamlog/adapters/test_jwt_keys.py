@@ -16,7 +16,7 @@ from jwt.utils import base64url_encode
 from streamlog.access.ports import TokenRefused
 from streamlog.adapters.identity.jwt_keys import JwtVerifier, Keys, parse_keys
 from streamlog.model.settings.node import NodeConfig
-from tests.fakes.oidc_provider import AUDIENCE, claims_of, jwk
+from tests.support.fakes.oidc_provider import AUDIENCE, claims_of, jwk
 
 ISSUER = "https://issuer.test"
 NOW_S = int(time.time())

@@ -13,7 +13,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import ListenerConfig, port_of
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs import directory
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 HOST = "127.0.0.1"
 

@@ -19,8 +19,8 @@ from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.transport import TransportError
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from tests.fakes.openssl_certificates import KEYS, certify
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
+from tests.support.processes.openssl_certificates import KEYS, certify
 
 SUPPORTED = r"RSA \(2,048 bits or more\), ECDSA P-256 and ECDSA P-384"
 PSS = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:"

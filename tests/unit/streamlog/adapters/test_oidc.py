@@ -17,8 +17,8 @@ from streamlog.adapters.identity.access import access_ports
 from streamlog.adapters.tls.certificates import load_listener_tls
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs import directory
-from tests.fakes.oidc_provider import AUDIENCE, KEYS_PATH, Provider
-from tests.fakes.patience import PATIENCE_S, until
+from tests.support.fakes.oidc_provider import AUDIENCE, KEYS_PATH, Provider
+from tests.support.patience import PATIENCE_S, until
 
 OK = b"HTTP/1.0 200 OK\r\n\r\n"
 

@@ -9,7 +9,7 @@ import uvloop
 from streamlog.adapters.network import NodeNetwork
 from streamlog.adapters.peers.server import NodeListener
 from streamlog.model.settings.node import NodeConfig
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])

@@ -37,7 +37,7 @@ from streamlog.adapters.peers.frames import (
 )
 from streamlog.client.connections import grpc_transport
 from streamlog.model.settings.node import NodeConfig
-from tests.fakes.grpc_channel import GrpcChannel
+from tests.support.processes.grpc_channel import GrpcChannel
 
 pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
 

@@ -11,7 +11,7 @@ import pytest
 from streamlog.cli.records import parser, printer
 from streamlog.cli.records.positions import parse_range
 from streamlog.model import command_failure as failure
-from tests.fakes.loaded_input import load
+from tests.support.loaded_input import load
 
 PAGE = (Path(__file__).parents[4] / "docs" / "developers" / "command-line.md").read_text()
 

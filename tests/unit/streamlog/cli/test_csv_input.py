@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.cli.records import csv_input, csv_rows
-from tests.fakes.loaded_input import load
+from tests.support.loaded_input import load
 
 TEXT = 'id,city,km,note\n1,Köln,2.5,"a ""b"", c"\n2,Oslo,-3,\n'
 ROWS = [

@@ -21,7 +21,7 @@ from streamlog.client import (
     GroupRebalance,
     TopicPartition,
 )
-from tests.fakes.described_group import COMMITTED_AT_MS, described, member, partition
+from tests.support.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 AT_S = COMMITTED_AT_MS / 1_000
 

@@ -11,7 +11,7 @@ from streamlog.cli.records import json_objects
 from streamlog.cli.records.json_input import JsonInput
 from streamlog.cli.records.parser import ParsedRecord
 from streamlog.cli.records.record_fields import RecordFields
-from tests.fakes.loaded_input import load
+from tests.support.loaded_input import load
 
 READING = '{"sensor": "s1", "value": 21.50}'
 PRINTED = '{"topic": "t", "partition": 0, "offset": 7, "timestamp_ms": 5, "key": "k", "value": "v"}'

@@ -32,8 +32,8 @@ from streamlog.storage.journal.frame import (
     decode_frame,
     salt,
 )
-from tests.fakes.data_directories import export, lived_node, name_node
-from tests.fakes.store_harness import LATENCY, ModelGroup, StoreLife, run
+from tests.support.simulated.data_directories import export, lived_node, name_node
+from tests.support.simulated.store_harness import LATENCY, ModelGroup, StoreLife, run
 
 Damage = Callable[[Path], object]
 DAMAGED, REBUILT, NORMAL, FOREIGN = (

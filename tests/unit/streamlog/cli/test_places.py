@@ -16,7 +16,7 @@ from streamlog.client import Admin, OffsetAtTime, TopicPartition
 from streamlog.client.operate.places import planned
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX, Place
-from tests.fakes.described_group import partition
+from tests.support.fakes.described_group import partition
 
 NOW_MS = 1_800_000_000_000
 

@@ -14,7 +14,7 @@ from streamlog.client.arguments import (
     topic_partitions,
 )
 from streamlog.client.records import TopicPartition
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 
 @pytest.mark.parametrize(

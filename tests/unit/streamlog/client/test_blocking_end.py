@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from streamlog.client.sync import Producer
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 
 def threads() -> set[threading.Thread]:

@@ -9,7 +9,7 @@ import pytest
 from streamlog.client import ClientError, Consumer, Producer, RecordsLost
 from streamlog.client.connections import connection as connection_module
 from streamlog.client.errors import ClientDefect
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 ADDRESSES = ("one:1", "two:1")
 PATIENCE_S = 60

@@ -11,7 +11,7 @@ import pytest
 
 from streamlog.client import Consumer, Producer, WrongUse
 from streamlog.client.home import Home
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 
 def elsewhere(use: Callable[[], object]) -> BaseException | None:

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from streamlog.client import Admin, Client, Consumer, Producer, ResourceType, Worker
-from tests.fakes.fake_group_source import FakeGroupSource
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_group_source import FakeGroupSource
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PAIR = (TOPIC, 0)
 NEEDED: dict[str, Any] = {

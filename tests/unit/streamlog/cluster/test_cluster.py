@@ -40,8 +40,8 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.storage.damage import DamageReports
-from tests.fakes.memory_cluster import MemoryFabric, MemoryHost
-from tests.fakes.memory_log import MemoryCodec, MemoryLog
+from tests.support.fakes.memory_cluster import MemoryFabric, MemoryHost
+from tests.support.fakes.memory_log import MemoryCodec, MemoryLog
 
 T = TypeVar("T")
 Controllers = tuple[tuple[int, str], ...]

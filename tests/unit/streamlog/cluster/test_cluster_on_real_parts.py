@@ -11,7 +11,7 @@ import pytest
 
 from replication.types import NodeId
 from streamlog.cluster.metadata.codec import encode_snapshot
-from tests.fakes.cluster_world import World, leaders, new_world
+from tests.support.simulated.cluster_world import World, leaders, new_world
 
 pytestmark = pytest.mark.long
 

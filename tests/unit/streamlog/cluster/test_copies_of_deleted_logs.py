@@ -15,8 +15,8 @@ from replication.types import METADATA_GROUP, LogPosition, NodeId
 from streamlog.cluster.metadata.state import MetadataState
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.segment_logs import snapshot_path
-from tests.fakes.multiraft_cluster import Recorder
-from tests.fakes.node_world import PATIENCE_S, NodeWorld
+from tests.support.simulated.multiraft_cluster import Recorder
+from tests.support.simulated.node_world import PATIENCE_S, NodeWorld
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from replication.types import NodeId
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.problems import Problem
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 
 class Apart(NodeWorld):

@@ -27,7 +27,7 @@ from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from tests.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_group import MemoryGroup
 
 
 def _bootstrap_record(cluster_id: int, *node_ids: int) -> BootstrapRecord:

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from replication.intervals import ASK_AGAIN_MS, run_rounds
-from tests.fakes.store_harness import run
+from tests.support.simulated.store_harness import run
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
 CHANGE = 25_001

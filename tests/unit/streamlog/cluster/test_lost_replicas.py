@@ -17,7 +17,7 @@ from replication.types import METADATA_GROUP, GroupId, LogPosition, NodeId, Offs
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import Partition, Topic
 from streamlog.storage.entry_codec import BatchEntryCodec
-from tests.fakes.cluster_world import Node, World, leaders, new_world
+from tests.support.simulated.cluster_world import Node, World, leaders, new_world
 
 
 @pytest.fixture

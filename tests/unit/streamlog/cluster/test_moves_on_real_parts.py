@@ -16,7 +16,7 @@ from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import NodeCondition, Topic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.entry_codec import BatchEntryCodec
-from tests.fakes.cluster_world import Node, World, leaders, new_world
+from tests.support.simulated.cluster_world import Node, World, leaders, new_world
 
 pytestmark = pytest.mark.long
 

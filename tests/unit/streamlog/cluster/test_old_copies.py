@@ -11,7 +11,7 @@ from jepsen_like.sim.ports.disk import SimDisk
 from replication.errors import DirectoryOutdated
 from replication.types import METADATA_GROUP, GroupId
 from streamlog.cluster.metadata.state import Topic
-from tests.fakes.cluster_world import Node, World, new_world
+from tests.support.simulated.cluster_world import Node, World, new_world
 from tests.unit.streamlog.cluster.test_lost_replicas import begin, created, values_of, whole, write
 
 

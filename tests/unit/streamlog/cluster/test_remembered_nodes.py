@@ -30,10 +30,10 @@ from streamlog.cluster.remembered_nodes import (
 )
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.node import NodeConfig
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryCodec, MemoryLog
-from tests.fakes.node_world import NodeWorld
-from tests.fakes.store_harness import creation_of, run
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryCodec, MemoryLog
+from tests.support.simulated.node_world import NodeWorld
+from tests.support.simulated.store_harness import creation_of, run
 
 CAME_LATER = (4, 5)
 ONE, TWO, THREE, FOUR, FIVE = map(NodeId, (1, 2, 3, 4, 5))

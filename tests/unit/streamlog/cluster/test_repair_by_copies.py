@@ -43,10 +43,10 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.storage.damage import DamagedRange, DamageReports
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.segments.segment import FetchCopy
-from tests.fakes.calls import CALL
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryLog
-from tests.fakes.store_harness import run
+from tests.support.fakes.calls import CALL
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryLog
+from tests.support.simulated.store_harness import run
 
 TERM = Term(1)
 ENTRIES = 8

@@ -27,9 +27,9 @@ from streamlog.cluster.scrub import READ_BYTES, Scrubber
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.damage import DamagedRange, DamageReports
 from streamlog.storage.entry_codec import BatchEntryCodec
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryLog
-from tests.fakes.store_harness import LoopClock, creation_of, run
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryLog
+from tests.support.simulated.store_harness import LoopClock, creation_of, run
 
 TERM = Term(1)
 FAST = 1 << 40

@@ -28,7 +28,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.partitions import Partitions
 from streamlog.storage.entry_codec import BatchEntryCodec
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 T = TypeVar("T")
 Counts = Mapping[str, int]

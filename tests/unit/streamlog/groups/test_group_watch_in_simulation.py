@@ -18,7 +18,7 @@ from streamlog.node.node import Node
 from streamlog.node.operations import Operations
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
-from tests.fakes.group_world import GROUP, GroupWorld, new_group_world
+from tests.support.simulated.group_world import GROUP, GroupWorld, new_group_world
 
 Series = dict[tuple[str, ...], float]
 LABELS = ("phase", "cause", "group", "topic", "partition")

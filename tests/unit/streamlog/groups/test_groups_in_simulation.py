@@ -15,7 +15,13 @@ from streamlog.serving.page_tokens import encode_token
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1 import log_service_pb2 as log
-from tests.fakes.group_world import GROUP, SESSION_MS, GroupWorld, RefusedCall, new_group_world
+from tests.support.simulated.group_world import (
+    GROUP,
+    SESSION_MS,
+    GroupWorld,
+    RefusedCall,
+    new_group_world,
+)
 
 pytestmark = pytest.mark.long
 

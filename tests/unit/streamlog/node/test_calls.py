@@ -9,8 +9,8 @@ from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed, Service
 from streamlog.node.calls import MESSAGE_SLACK_BYTES, CallCounters, CallGate
 from streamlog.node.node import PUBLIC_SERVICES
-from tests.fakes.calls import CALL
-from tests.fakes.node_world import NodeWorld
+from tests.support.fakes.calls import CALL
+from tests.support.simulated.node_world import NodeWorld
 
 FOR_NODES = ("replication.v1.PeerService", "streamlog.cluster.v1.ClusterService")
 OF_THE_NETWORK = "/replication.v1.PeerService/PeerEndpoint"

@@ -23,8 +23,8 @@ from streamlog.storage.identity import (
     load_identity,
     write_identity,
 )
-from tests.fakes.node_world import NodeWorld
-from tests.fakes.store_harness import run
+from tests.support.simulated.node_world import NodeWorld
+from tests.support.simulated.store_harness import run
 
 SCRUB_MS = 1_000
 

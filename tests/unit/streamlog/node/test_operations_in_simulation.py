@@ -27,7 +27,7 @@ from streamlog.node.metrics.catalog import METRICS
 from streamlog.node.node import Node
 from streamlog.node.operations import Answer, Operations
 from streamlog.storage.damage import DamagedRange
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 PATIENCE_S = 60.0
 TOPIC, PARTITIONS, RECORDS = "orders", 4, 500

@@ -19,7 +19,7 @@ from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.node.node import Node
 from streamlog.node.operations import Operations
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 DAY_MS = 86_400_000
 TOPIC = "orders"

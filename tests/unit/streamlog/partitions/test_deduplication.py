@@ -15,9 +15,9 @@ from streamlog.model import batch as format_
 from streamlog.model.record_set import decode_payload, new_decompressor
 from streamlog.partitions import record_ids
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.closed_world import ClosedWorld
-from tests.fakes.node_world import NodeWorld
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.closed_world import ClosedWorld
+from tests.support.simulated.node_world import NodeWorld
 
 WINDOW = "deduplication.window.ms"
 

@@ -28,8 +28,8 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.partitions.offsets import list_offsets
 from streamlog.partitions.partitions import Partitions
 from streamlog.v1 import log_service_pb2
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryLog
 
 HERE = NodeId(1)
 BOOTSTRAP_RECORD = BootstrapRecord(77, Membership((Replica(ReplicaId(1), HERE, DirectoryId(101)),)))

@@ -19,7 +19,7 @@ from streamlog.model.batch import HAS_PRODUCER, BatchDraft
 from streamlog.model.record_set import draft_of_values
 from streamlog.partitions.partition import Append, Partition
 from streamlog.storage.segments.log_state import Duplicate, Fresh
-from tests.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_group import MemoryGroup
 
 TOPIC = 7
 

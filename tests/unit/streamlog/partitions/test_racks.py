@@ -24,9 +24,9 @@ from streamlog.partitions.partition import Partition
 from streamlog.partitions.racks import KEEP_S
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tests.fakes.closed_world import acl
-from tests.fakes.kafka_batches import read_batches
-from tests.fakes.kafka_world import ClosedKafkaWorld
+from tests.support.kafka_batches import read_batches
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 GO_BACK = ErrorCode.NOT_LEADER_OR_FOLLOWER
 

@@ -1,7 +1,7 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from tests.fakes.queue_world import QueueWorld
+from tests.support.simulated.queue_world import QueueWorld
 
 
 @pytest.fixture

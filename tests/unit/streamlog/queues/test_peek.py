@@ -3,7 +3,7 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from tests.fakes.queue_world import QueueWorld, values
+from tests.support.simulated.queue_world import QueueWorld, values
 
 
 @pytest.fixture

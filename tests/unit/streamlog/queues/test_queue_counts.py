@@ -7,8 +7,8 @@ import pytest
 from streamlog.cluster import membership_rules
 from streamlog.model.cluster_version import QUEUES
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.queue_world import values
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.queue_world import values
 
 ENDS = "acknowledged", "dead_letters", "expired", "deleted", "purged", "filtered"
 

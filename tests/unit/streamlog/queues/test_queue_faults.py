@@ -4,7 +4,7 @@ import pytest
 
 from jepsen_like.sim.ports.clock import EPOCH_MS
 from jepsen_like.sim.ports.network import SimNetwork
-from tests.fakes.queue_world import values
+from tests.support.simulated.queue_world import values
 
 
 def holders(world, topic):

@@ -8,9 +8,9 @@ from streamlog.access.ports import Claims
 from streamlog.model.access.entries import User
 from streamlog.model.access.rules import DELEGATIONS
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.closed_world import acl
-from tests.fakes.queue_world import values
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.queue_world import values
 
 DENIED = "PERMISSION_DENIED"
 EVERYTHING = "ALL topic", "ALL group"

@@ -7,9 +7,9 @@ from streamlog.model.access.entries import Quota
 from streamlog.queues import logs
 from streamlog.queues.core.state import QueueMachine
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.closed_world import acl
-from tests.fakes.queue_world import values
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.queue_world import values
 
 
 def numbers(count):

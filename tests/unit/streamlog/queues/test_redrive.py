@@ -4,7 +4,7 @@ import pytest
 
 from replication.ports import CallFailed
 from streamlog.queues.core.state import QueueMachine
-from tests.fakes.queue_world import values
+from tests.support.simulated.queue_world import values
 from tests.unit.streamlog.queues.test_queue_faults import fall_behind, recover
 
 

@@ -11,7 +11,7 @@ from streamlog.queues.logs import Logs
 from streamlog.queues.schedule import decisions, sorted_items
 from streamlog.queues.schedule.sorted_items import SortedItems
 from streamlog.v1.schedule_service_pb2 import ScheduleState
-from tests.fakes.queue_world import values
+from tests.support.simulated.queue_world import values
 
 DAY_MS = 86_400_000
 

@@ -17,8 +17,8 @@ from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule.state import ScheduleMachine
 from streamlog.queues.v1.schedules_pb2 import ScheduleChange, ScheduleEntry
 from streamlog.v1.schedule_service_pb2 import SCHEDULE_STATE_PENDING, SCHEDULE_STATE_SENDING
-from tests.fakes.closed_world import acl
-from tests.fakes.queue_world import values
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.queue_world import values
 from tests.unit.streamlog.queues.test_schedule import (
     DAY_MS,
     ask,

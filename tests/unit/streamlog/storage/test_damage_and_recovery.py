@@ -23,7 +23,7 @@ from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.segment_file import SEGMENT_INFO_BYTES, SegmentIdentity
 from streamlog.storage.segments.segment_resources import SegmentSettings
 from streamlog.storage.store import NodeStore
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LATENCY,
     Recorder,
     append_values,

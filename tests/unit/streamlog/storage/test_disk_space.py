@@ -12,7 +12,7 @@ from replication.types import HardState, ReplicaId, Term, WriteSequence
 from streamlog.storage.disk_space import PATH, DiskSpace, PatientDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.store import NodeStore
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     IDENTITY,
     SMALL,
     SMALL_SEGMENTS,

@@ -16,7 +16,7 @@ from streamlog.storage.identity import (
     mark_stopped,
 )
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed, write_sealed
-from tests.fakes.store_harness import run
+from tests.support.simulated.store_harness import run
 
 
 def test_identity_is_kept() -> None:

@@ -11,7 +11,7 @@ from replication.types import GroupId
 from streamlog.storage.log_file import LOG_FILE_VERSION, read_log_file, write_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, write_sealed
 from streamlog.storage.segments.segment_file import SegmentIdentity
-from tests.fakes.store_harness import run
+from tests.support.simulated.store_harness import run
 
 PATH = "groups/file"
 MAGIC = b"SLTEST\0\0"

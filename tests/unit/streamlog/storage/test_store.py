@@ -22,7 +22,7 @@ from replication.types import (
 )
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LATENCY,
     SMALL,
     Recorder,

@@ -10,7 +10,7 @@ import pytest
 from jepsen_like.sim.ports.disk import SimDisk
 from replication.errors import LogCorrupt, StorageFailed
 from streamlog.storage.group.group_log import GroupLog
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LATENCY,
     ModelGroup,
     Recorder,

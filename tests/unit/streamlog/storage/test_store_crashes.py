@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import pytest
 
 from jepsen_like.sim.ports.disk import SimDisk
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LATENCY,
     WEIGHTS,
     ModelGroup,

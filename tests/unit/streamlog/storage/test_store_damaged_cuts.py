@@ -22,7 +22,7 @@ from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.segment import Copy
 from streamlog.storage.segments.segment_resources import SegmentSettings
 from streamlog.storage.store_settings import StoreSettings
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LATENCY,
     SMALL,
     Entry,

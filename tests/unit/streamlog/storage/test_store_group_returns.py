@@ -14,7 +14,7 @@ from jepsen_like.sim.ports.disk import SimDisk
 from replication.types import GroupCreation, GroupId, Membership, Replica, ReplicaId, WriteSequence
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.store import NodeStore
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     Entry,
     Recorder,
     append_values,

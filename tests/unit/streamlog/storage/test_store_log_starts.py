@@ -20,7 +20,7 @@ from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.segment import Copy
 from streamlog.storage.store import NodeStore
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LATENCY,
     Recorder,
     append_values,

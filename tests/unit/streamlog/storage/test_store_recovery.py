@@ -23,7 +23,7 @@ from replication.types import (
     WriteSequence,
 )
 from streamlog.storage.store import NodeStore
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     IDENTITY,
     LATENCY,
     Entry,

@@ -10,7 +10,7 @@ from streamlog.model.record_set import HEADERS_MAX
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.record_pb2 import Header, Record, RecordSet
 from streamlog.v1.record_service_pb2 import SubscribeResponse
-from tests.fakes.raw_client import good_batch
+from tests.support.processes.raw_client import good_batch
 
 
 def validate(payload: bytes, count: int = 1) -> None:

@@ -21,7 +21,7 @@ from jepsen_like.sim.ports.disk import SimDisk
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.simulation import simulate
 from replication.types import NodeId
-from tests.fakes.counting_node import World
+from tests.support.simulated.counting_node import World
 
 pytestmark = pytest.mark.long
 

@@ -12,7 +12,7 @@ from jepsen_like.sim.options import FAULTS, OPERATORS, ROT, SimOptions, draw_opt
 from jepsen_like.sim.ports.disk import SimDisk
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.simulation import Outcome, simulate
-from tests.fakes.counting_node import World
+from tests.support.simulated.counting_node import World
 
 pytestmark = pytest.mark.long
 

@@ -18,7 +18,7 @@ from streamlog.client import (
     User,
     Worker,
 )
-from tests.fakes.client_world import ClientWorld, on_topic, simulated
+from tests.support.simulated.client_world import ClientWorld, on_topic, simulated
 
 READ, WRITE = on_topic(Operation.READ), on_topic(Operation.WRITE)
 GROUP = Acl("User:alice", Operation.READ, ResourceType.GROUP, "g")

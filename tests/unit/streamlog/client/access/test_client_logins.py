@@ -14,7 +14,7 @@ from streamlog.client import ApiKey, AuthenticationFailed, Client, ClientError, 
 from streamlog.client.connections import credentials
 from streamlog.model.access import scram
 from streamlog.model.access.entries import User
-from tests.fakes.client_world import ALICE, PASSWORD, SESSION_S, ClientWorld, simulated
+from tests.support.simulated.client_world import ALICE, PASSWORD, SESSION_S, ClientWorld, simulated
 
 ALL_RIGHTS = RoleMember("admin", "alice")
 

@@ -7,7 +7,7 @@ import pytest
 
 from streamlog.client import DeliveryTimedOut, Quota, RoleMember
 from streamlog.model.access.rules import Usage
-from tests.fakes.client_world import simulated
+from tests.support.simulated.client_world import simulated
 
 
 async def limit(world, **rates):

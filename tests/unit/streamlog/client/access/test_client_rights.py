@@ -26,7 +26,7 @@ from streamlog.client import (
     Worker,
 )
 from streamlog.model.access.rules import RULES, Callers
-from tests.fakes.client_world import ClientWorld, simulated
+from tests.support.simulated.client_world import ClientWorld, simulated
 
 RULE = {
     name: rule

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from streamlog.client import Client, Security
 from streamlog.tools.certs import authority, directory, files
-from tests.fakes.fake_nodes import FakeCluster
+from tests.support.fakes.fake_nodes import FakeCluster
 
 UNUSED = "127.0.0.1:1"
 

@@ -9,7 +9,7 @@ import pytest
 
 from streamlog.client import CallPolicy, ClientError, Producer, TopicUnknown
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from tests.fakes.fake_nodes import TOPIC, TOPIC_ID, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, TOPIC_ID, FakeCluster
 
 PATIENCE_S = 60
 

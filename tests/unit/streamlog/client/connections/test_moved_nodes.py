@@ -16,7 +16,7 @@ import pytest
 from streamlog.client.connections import grpc_transport
 from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.transport import Channel, TransportError
-from tests.fakes.name_server import name_server
+from tests.support.fakes.name_server import name_server
 
 NAME = "node-1.test"
 ASK = "/test.Service/Where"

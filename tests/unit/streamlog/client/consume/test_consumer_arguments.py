@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from streamlog.client import Consumer, Worker
-from tests.fakes.fake_group_source import FakeGroupSource
+from tests.support.fakes.fake_group_source import FakeGroupSource
 
 NOBODY = "127.0.0.1:1"
 """No call gets as far as asking a node."""

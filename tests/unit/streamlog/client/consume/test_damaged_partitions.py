@@ -10,7 +10,7 @@ from replication.errors import LogCorrupt
 from replication.types import GroupId, Offset
 from streamlog.client import DataCorrupt
 from streamlog.partitions.partition import Partition
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 
 from streamlog.client import Consumer
 from streamlog.client.errors import WrongUse
-from tests.fakes.fake_nodes import FakeCluster
+from tests.support.fakes.fake_nodes import FakeCluster
 
 PATIENCE_S = 60
 """Only what would wait for ever fails by it."""

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from streamlog.client import TopicPartition
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
 
 ALL = [0, 1, 2, 3]
 PAIR = TopicPartition("orders", 0)

@@ -19,7 +19,7 @@ from streamlog.client import (
 )
 from streamlog.client.groups.worker import Verdict
 from streamlog.model.dead_letter import dead_letter_headers
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
 
 PAIR = TopicPartition("orders", 0)
 BAD = b'{"id": 2}'

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from streamlog.client import ClientError, TopicPartition
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.fakes.group_world import SESSION_MS
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_world import SESSION_MS
 
 ALL = [0, 1, 2, 3]
 PAIR = TopicPartition("orders", 0)

@@ -20,8 +20,8 @@ from streamlog.client import (
     TopicUnknown,
     WrongUse,
 )
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.fakes.group_world import SESSION_MS
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_world import SESSION_MS
 
 pytestmark = pytest.mark.long
 

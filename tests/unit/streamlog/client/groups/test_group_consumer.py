@@ -11,8 +11,8 @@ import pytest
 from streamlog.client import CommitRefused, ConsumerRecord, TopicPartition
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.fakes.group_world import GROUP, SESSION_MS
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_world import GROUP, SESSION_MS
 
 ALL = [0, 1, 2, 3]
 

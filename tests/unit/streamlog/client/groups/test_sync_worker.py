@@ -12,7 +12,7 @@ from streamlog.client.errors import WrongUse
 from streamlog.client.records import ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import LoopCalls
 from streamlog.client.sync import Worker
-from tests.fakes.fake_group_source import FakeGroupSource, record
+from tests.support.fakes.fake_group_source import FakeGroupSource, record
 
 P0 = TopicPartition("t", 0)
 DEADLINE_S = 60

@@ -15,7 +15,7 @@ from streamlog.client.groups import worker as module
 from streamlog.client.groups.member import Lease
 from streamlog.client.groups.worker import Verdict, Worker
 from streamlog.client.records import ConsumerRecord, TopicPartition
-from tests.fakes.fake_group_source import FakeGroupSource, pairs, record
+from tests.support.fakes.fake_group_source import FakeGroupSource, pairs, record
 
 DEADLINE_S = 60
 P0, P1 = TopicPartition("t", 0), TopicPartition("t", 1)

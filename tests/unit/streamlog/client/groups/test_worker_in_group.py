@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from streamlog.client import ConsumerRecord, Worker
-from tests.fakes.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.fakes.group_world import SESSION_MS
+from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_world import SESSION_MS
 
 ALL = [0, 1, 2, 3]
 

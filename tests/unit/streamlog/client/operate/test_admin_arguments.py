@@ -9,7 +9,7 @@ import pytest
 
 from streamlog.client import Admin
 from streamlog.client.arguments import settings, texts
-from tests.fakes.fake_nodes import FakeCluster
+from tests.support.fakes.fake_nodes import FakeCluster
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from streamlog.client.transport import (
     TransportError,
 )
 from streamlog.v1 import admin_service_pb2 as pb
-from tests.fakes.fake_nodes import UNAVAILABLE, Clock, FakeCluster
+from tests.support.fakes.fake_nodes import UNAVAILABLE, Clock, FakeCluster
 
 
 @dataclass

@@ -3,7 +3,7 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from tests.fakes.client_world import ClientWorld, simulated
+from tests.support.simulated.client_world import ClientWorld, simulated
 
 PAIR = ("orders", 0)
 

@@ -25,7 +25,7 @@ from streamlog.client.transport import (
 )
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2 as log
-from tests.fakes.fake_nodes import UNAVAILABLE, Clock, FakeCluster
+from tests.support.fakes.fake_nodes import UNAVAILABLE, Clock, FakeCluster
 
 Answers = Mapping[str, Callable[[bytes], Any]]
 """By method; a TransportError that is returned is raised."""

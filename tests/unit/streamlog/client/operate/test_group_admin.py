@@ -25,7 +25,7 @@ from streamlog.client import (
 from streamlog.client.transport import Environment
 from streamlog.groups import codec as group_codec
 from streamlog.v1 import group_service_pb2 as pb
-from tests.fakes.group_world import GROUP, GroupWorld, new_group_world
+from tests.support.simulated.group_world import GROUP, GroupWorld, new_group_world
 
 T = TypeVar("T")
 BOUNDS = {"groups_alarm_no_progress_ms": 4_000, "groups_alarm_unowned_ms": 3_000}

@@ -1,1 +1,1 @@
-from tests.fakes.codecs import each_codec  # noqa: F401  # a fixture
+from tests.support.codecs import each_codec  # noqa: F401  # a fixture

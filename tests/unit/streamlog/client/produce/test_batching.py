@@ -13,7 +13,7 @@ from streamlog.client.errors import DeliveryTimedOut, NotReady, RecordRejected, 
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PATIENCE_S = 60
 

@@ -14,7 +14,7 @@ from streamlog.client import Producer
 from streamlog.client.errors import BufferFull
 from streamlog.client.produce.leader_stream import UNANSWERED_BATCHES_MAX
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 from tests.unit.streamlog.client.produce.test_batching import PATIENCE_S, until_stored
 
 BUFFER_BYTES = 4 << 20

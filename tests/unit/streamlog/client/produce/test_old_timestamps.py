@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from streamlog.client import Producer
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 DAY_MS = 86_400_000
 

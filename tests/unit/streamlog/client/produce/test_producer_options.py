@@ -11,7 +11,7 @@ import pytest
 from streamlog.client import BufferFull, Producer
 from streamlog.client.produce.topic_writer import default_partitioner
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PATIENCE_S = 60
 

@@ -11,7 +11,7 @@ import pytest
 from streamlog.client import Producer, sync
 from streamlog.client.produce.record_encoder import RECORDS_MAX, VARINTS, varint
 from streamlog.v1.record_pb2 import Record, RecordSet
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 NOON_MS = 1_767_268_800_000

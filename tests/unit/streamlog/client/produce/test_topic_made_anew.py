@@ -9,7 +9,7 @@ import pytest
 from streamlog.client import Producer, TopicUnknown
 from streamlog.client.transport import TransportError
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PATIENCE_S = 60
 

@@ -14,7 +14,7 @@ PATIENCE_S = 60
 HEAD = """
 import asyncio
 from streamlog.client import Producer
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 cluster = FakeCluster("one:1")
 

@@ -21,7 +21,7 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.v1.record_pb2 import RecordSet
-from tests.fakes.fake_nodes import TOPIC, FakeCluster
+from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PATIENCE_S = 3_600
 

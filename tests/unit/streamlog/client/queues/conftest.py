@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from tests.fakes.client_world import ClientWorld
+from tests.support.simulated.client_world import ClientWorld
 
 
 @pytest.fixture

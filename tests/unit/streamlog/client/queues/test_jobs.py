@@ -16,7 +16,7 @@ from streamlog.client import (
     QueueUnknown,
     TopicUnknown,
 )
-from tests.fakes.client_world import _Clock, on_topic, simulated
+from tests.support.simulated.client_world import _Clock, on_topic, simulated
 from tests.unit.streamlog.client.queues.test_queue_worker import furnished
 
 

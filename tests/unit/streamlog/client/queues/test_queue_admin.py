@@ -3,7 +3,7 @@
 import pytest
 
 from streamlog.client import Binding, HeaderCondition, QueueExists, QueueUnknown, TopicUnknown
-from tests.fakes.client_world import simulated
+from tests.support.simulated.client_world import simulated
 
 
 @simulated

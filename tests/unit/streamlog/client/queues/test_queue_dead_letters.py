@@ -6,7 +6,7 @@ from operator import attrgetter
 import pytest
 
 from streamlog.client import ClientError, DeadLetterFilter, HeaderCondition
-from tests.fakes.client_world import simulated
+from tests.support.simulated.client_world import simulated
 
 seen = attrgetter("topic", "partition", "offset", "timestamp_ms", "key", "value", "headers")
 

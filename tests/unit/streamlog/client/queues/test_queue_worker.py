@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.client import ClientClosed, ClientError, QueueUnknown
-from tests.fakes.client_world import simulated
+from tests.support.simulated.client_world import simulated
 
 
 async def furnished(world, *values, **settings):

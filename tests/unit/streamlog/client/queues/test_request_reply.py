@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.client import ClientClosed, RequestFailed, TopicUnknown
-from tests.fakes.client_world import _Clock, simulated
+from tests.support.simulated.client_world import _Clock, simulated
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,7 @@ import pytest
 
 from streamlog.client import CallPolicy, Client, Consumer, DeadLetterFilter, Producer, Queue, Worker
 from streamlog.model.places import read_place
-from tests.fakes.client_world import simulated
+from tests.support.simulated.client_world import simulated
 
 NOW_S = 1_800_000_000
 SPAN = timedelta(seconds=2)

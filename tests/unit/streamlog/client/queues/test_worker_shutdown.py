@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.client import ClientClosed
-from tests.fakes.client_world import _Clock, simulated
+from tests.support.simulated.client_world import _Clock, simulated
 from tests.unit.streamlog.client.queues.test_queue_worker import furnished
 
 

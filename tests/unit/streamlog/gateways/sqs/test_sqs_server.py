@@ -15,7 +15,7 @@ from streamlog.gateways.sqs import application, log
 from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.keys import Keys, read_keys
 from streamlog.gateways.sqs.protocols import decode_form
-from tests.fakes.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S
 
 KEY = f"slk_{'0' * 16}_{'a' * 64}"
 JSON = "X-Amz-Target: AmazonSQS.CreateQueue\r\n"

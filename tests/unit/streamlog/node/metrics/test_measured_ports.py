@@ -19,7 +19,7 @@ from streamlog.model.histogram import Histogram
 from streamlog.node.calls import CallCounters, CallGate
 from streamlog.node.metrics.measured_disk import DiskCounters, MeasuredDisk
 from streamlog.node.operations import LAG_INTERVAL_MS, watch_loop
-from tests.fakes.calls import CALL
+from tests.support.fakes.calls import CALL
 
 
 class World:

@@ -5,7 +5,7 @@ import pytest
 from streamlog.client import AuthenticationFailed, Security
 from streamlog.model.node_security import NodeSecurity
 from streamlog.node.operations import Operations
-from tests.fakes.client_world import ClientWorld
+from tests.support.simulated.client_world import ClientWorld
 
 
 @pytest.fixture

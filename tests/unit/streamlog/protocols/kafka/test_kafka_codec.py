@@ -12,7 +12,7 @@ from streamlog.protocols.kafka.documentation import message_classes, render
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.delete_groups import DeleteGroupsRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
-from tests.fakes.kafka_world import KafkaWorld
+from tests.support.simulated.kafka_world import KafkaWorld
 
 
 def test_every_version_of_every_message_comes_back():

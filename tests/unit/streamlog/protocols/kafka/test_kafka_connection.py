@@ -34,8 +34,8 @@ from streamlog.protocols.kafka.messages.produce import (
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
 from streamlog.protocols.kafka.messages.sasl_handshake import SaslHandshakeRequest
 from streamlog.v1.admin_service_pb2 import CreateTopicRequest, CreateTopicResponse
-from tests.fakes.closed_world import PASSWORD, salted
-from tests.fakes.kafka_world import ClosedKafkaWorld, KafkaWorld
+from tests.support.simulated.closed_world import PASSWORD, salted
+from tests.support.simulated.kafka_world import ClosedKafkaWorld, KafkaWorld
 
 FAILED = ErrorCode.SASL_AUTHENTICATION_FAILED
 

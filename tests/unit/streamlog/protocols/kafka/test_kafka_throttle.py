@@ -25,8 +25,8 @@ from streamlog.protocols.kafka.messages.produce import (
 from streamlog.protocols.kafka.messages.share_acknowledge import ShareAcknowledgeRequest
 from streamlog.protocols.kafka.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequest
-from tests.fakes.kafka_batches import Event, batch, read_batches
-from tests.fakes.kafka_group_world import KafkaGroupWorld
+from tests.support.kafka_batches import Event, batch, read_batches
+from tests.support.simulated.kafka_group_world import KafkaGroupWorld
 
 RATE = 1_000
 AT_ONCE_S = 0.2

@@ -21,10 +21,10 @@ from streamlog.protocols.kafka.messages.produce import (
     TopicProduceData,
 )
 from streamlog.protocols.kafka.messages.sasl_handshake import SaslHandshakeRequest
-from tests.fakes.closed_world import PASSWORD, salted
-from tests.fakes.kafka_administration import asking, creating, describing, errors
-from tests.fakes.kafka_batches import BASE_MS, KINDS, Event, batch, read_batches
-from tests.fakes.kafka_world import ClosedKafkaWorld
+from tests.support.kafka_administration import asking, creating, describing, errors
+from tests.support.kafka_batches import BASE_MS, KINDS, Event, batch, read_batches
+from tests.support.simulated.closed_world import PASSWORD, salted
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 NEWEST = """
     Produce 13 Fetch 18 ListOffsets 10 Metadata 13 OffsetCommit 9 OffsetFetch 9 FindCoordinator 6

@@ -20,7 +20,7 @@ from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as groups
 from streamlog.v1 import log_service_pb2 as log
 from streamlog.v1.error_pb2 import Error
-from tests.fakes.group_world import CALL_TIMEOUT_MS, GROUP, GroupWorld, new_world
+from tests.support.simulated.group_world import CALL_TIMEOUT_MS, GROUP, GroupWorld, new_world
 
 PORT = 9300
 ResponseT = TypeVar("ResponseT", bound=Message)

@@ -35,8 +35,8 @@ from streamlog.serving.by_listener import ByListener
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.v1.log_service_pb2 import FetchPartition, FetchRequest, FetchResponse
-from tests.fakes.calls import CALL
-from tests.fakes.memory_group import MemoryGroup
+from tests.support.fakes.calls import CALL
+from tests.support.fakes.memory_group import MemoryGroup
 
 TOPIC = 7
 FIRST = 1

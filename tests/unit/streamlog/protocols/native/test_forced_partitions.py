@@ -11,7 +11,7 @@ from replication.types import GroupId, NodeId
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.native.recovery import RecoveryService
 from streamlog.v1 import admin_service_pb2 as pb
-from tests.fakes.multiraft_cluster import Cluster
+from tests.support.simulated.multiraft_cluster import Cluster
 
 
 class View:

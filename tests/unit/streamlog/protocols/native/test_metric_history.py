@@ -14,7 +14,7 @@ from streamlog.protocols.native import metric_history, queue_samples
 from streamlog.protocols.native.metric_history import STEP_MS, STEPS_MAX, TRAFFIC, MetricHistory
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1.queue_service_pb2 import QueueDescription
-from tests.fakes.client_world import ClientWorld, simulated
+from tests.support.simulated.client_world import ClientWorld, simulated
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from streamlog.protocols.native.metadata import MetadataService
 from streamlog.protocols.native.replicas import ReplicaService
 from streamlog.storage.damage import DamagedRange, DamageReports
 from streamlog.v1 import admin_service_pb2 as pb
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.store_harness import creation_of
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.simulated.store_harness import creation_of
 
 TOPICS = {7: "rides", 8: "walks"}
 DELETED = 9

@@ -13,7 +13,7 @@ from replication.types import GroupId
 from streamlog.storage.group.group_files import REPAIRED_WITHIN_S, GroupFiles, LogHost
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.segments.segment_log import SegmentLog
-from tests.fakes.store_harness import run
+from tests.support.simulated.store_harness import run
 
 GROUP = GroupId(1)
 

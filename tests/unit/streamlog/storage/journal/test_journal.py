@@ -21,7 +21,7 @@ from streamlog.storage.journal.frame import (
 )
 from streamlog.storage.journal.journal import Journal, JournalSettings, PendingFrame
 from streamlog.storage.journal.scan import Gap, JournalFiles, JournalScan
-from tests.fakes.store_harness import run
+from tests.support.simulated.store_harness import run
 
 JOURNAL_ID = 0xABCDEF
 TINY = JournalSettings(file_bytes=32 << 10, files_max=3)

@@ -9,7 +9,7 @@ import pytest
 
 from jepsen_like.sim.ports.disk import NO_LATENCY, DiskLatency, SimDisk, SimFile
 from streamlog.storage.segments.file_cache import FileCache
-from tests.fakes.store_harness import run
+from tests.support.simulated.store_harness import run
 
 SLOW_SYNC = DiskLatency(sync_ms=(5.0, 5.0))
 

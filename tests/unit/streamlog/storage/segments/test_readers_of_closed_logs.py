@@ -18,7 +18,7 @@ from replication.types import GroupId, Offset
 from streamlog.cluster.scrub import Scrubber
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.store import NodeStore
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     LoopClock,
     Recorder,
     append_values,

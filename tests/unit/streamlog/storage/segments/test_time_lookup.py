@@ -6,7 +6,7 @@ import pytest
 
 from replication.types import Offset
 from streamlog.storage.segments.time_lookup import find_record
-from tests.fakes.segment_harness import Batch, SegmentHarness
+from tests.support.simulated.segment_harness import Batch, SegmentHarness
 
 
 @pytest.mark.parametrize(("first_ms", "told_ms"), [(1, 2**63 - 1), (-1, -(2**63))])

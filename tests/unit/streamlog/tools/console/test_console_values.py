@@ -14,7 +14,7 @@ from streamlog.tools.console.charts import BYTES, COUNT, SECONDS, chart, combine
 from streamlog.tools.console.group_state import state_of
 from streamlog.tools.console.rendering import compact, moment
 from streamlog.tools.doctor.stalls import stall_of
-from tests.fakes.described_group import COMMITTED_AT_MS, described, member, partition
+from tests.support.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 ASCII = st.text(st.characters(max_codepoint=126))
 JSON = st.recursive(

@@ -1,7 +1,7 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from tests.fakes.doctor_world import DoctorWorld
+from tests.support.simulated.doctor_world import DoctorWorld
 
 
 @pytest.fixture

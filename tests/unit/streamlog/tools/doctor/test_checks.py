@@ -27,7 +27,7 @@ from streamlog.model.node_security import NodeSecurity
 from streamlog.tools.doctor import Severity
 from streamlog.tools.doctor.checks import CHECKS, judge
 from streamlog.tools.doctor.facts import Facts
-from tests.fakes.described_group import COMMITTED_AT_MS, described, member, partition
+from tests.support.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 NOW_MS = COMMITTED_AT_MS + 3_600_000
 NODE = NodeDescription(1, "n1:1", "", live=True, controller=True)

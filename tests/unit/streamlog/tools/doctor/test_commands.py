@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.fakes.doctor_commands import printable_commands, proved_commands, proves
+from tests.support.doctor_commands import printable_commands, proved_commands, proves
 
 
 def test_every_command_of_every_check_is_run_by_a_test():

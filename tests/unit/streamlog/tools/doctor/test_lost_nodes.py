@@ -3,7 +3,7 @@
 import json
 import random
 
-from tests.fakes.doctor_commands import proves
+from tests.support.doctor_commands import proves
 
 
 def values(world):

@@ -17,8 +17,8 @@ from streamlog.tools.doctor import Severity
 from streamlog.tools.doctor.protection import Protection
 from streamlog.tools.doctor.stalls import NOT_KNOWN
 from streamlog.tools.doctor.survey import TOTAL_TIMEOUT_MS
-from tests.fakes.closed_world import acl
-from tests.fakes.doctor_commands import proves
+from tests.support.doctor_commands import proves
+from tests.support.simulated.closed_world import acl
 
 PAIR = ("orders", 0)
 RESERVE_BYTES = 4 << 20

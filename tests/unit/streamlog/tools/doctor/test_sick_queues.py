@@ -4,8 +4,8 @@ import json
 
 from streamlog.client import Client, Security
 from streamlog.tools.doctor import diagnose
-from tests.fakes.closed_world import PASSWORD, acl
-from tests.fakes.doctor_commands import proves
+from tests.support.doctor_commands import proves
+from tests.support.simulated.closed_world import PASSWORD, acl
 
 
 @proves("queue_near_retention", "queue alter")

@@ -8,7 +8,7 @@ import pytest
 from streamlog.client import Worker
 from streamlog.groups.held import HELD_MAX, Held, HeldRecords
 from streamlog.tools.doctor.stalls import NOT_KNOWN
-from tests.fakes.doctor_commands import proves
+from tests.support.doctor_commands import proves
 
 ALARM = {"groups_alarm_no_progress_ms": 30_000}
 SLOW = {"heartbeat_interval_ms": 1_000, "election_timeout_ms": 5_000}

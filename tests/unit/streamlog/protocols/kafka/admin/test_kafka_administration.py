@@ -41,8 +41,7 @@ from streamlog.protocols.kafka.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
 )
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest
-from tests.fakes.closed_world import acl, salted
-from tests.fakes.kafka_administration import (
+from tests.support.kafka_administration import (
     QUORUM,
     altering,
     asking,
@@ -51,7 +50,8 @@ from tests.fakes.kafka_administration import (
     errors,
     growing,
 )
-from tests.fakes.kafka_world import PORT, ClosedKafkaWorld
+from tests.support.simulated.closed_world import acl, salted
+from tests.support.simulated.kafka_world import PORT, ClosedKafkaWorld
 
 
 def deleting(name=None, uuid=bytes(16)):

@@ -8,9 +8,9 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.internal_topics import CONSUMER_OFFSETS, QUEUES
 from streamlog.protocols.kafka.messages.describe_cluster import DescribeClusterRequest
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tests.fakes.kafka_administration import asking, errors
-from tests.fakes.kafka_world import KafkaWorld
-from tests.fakes.queue_world import QueueWorld
+from tests.support.kafka_administration import asking, errors
+from tests.support.simulated.kafka_world import KafkaWorld
+from tests.support.simulated.queue_world import QueueWorld
 
 
 class World(KafkaWorld, QueueWorld):

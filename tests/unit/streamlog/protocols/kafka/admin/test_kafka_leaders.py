@@ -13,8 +13,8 @@ from streamlog.protocols.kafka.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
 )
 from streamlog.protocols.kafka.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
-from tests.fakes.kafka_administration import QUORUM, asking, creating, errors
-from tests.fakes.kafka_world import ClosedKafkaWorld
+from tests.support.kafka_administration import QUORUM, asking, creating, errors
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from streamlog.protocols.kafka.messages.describe_topic_partitions import (
     TopicRequest,
 )
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tests.fakes.kafka_administration import asking, creating, errors, growing
-from tests.fakes.kafka_world import KafkaWorld
+from tests.support.kafka_administration import asking, creating, errors, growing
+from tests.support.simulated.kafka_world import KafkaWorld
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ from streamlog.cluster.metadata import checks
 from streamlog.protocols.kafka.admin.configs import DELETE, SET, TOPIC
 from streamlog.protocols.kafka.messages import alter_configs as whole
 from streamlog.protocols.kafka.messages import create_topics as create
-from tests.fakes.kafka_administration import altering, describing, errors
-from tests.fakes.kafka_world import ClosedKafkaWorld
+from tests.support.kafka_administration import altering, describing, errors
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 DECLARED = {
     "cleanup.policy": "delete",

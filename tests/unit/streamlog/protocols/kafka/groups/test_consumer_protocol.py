@@ -9,8 +9,8 @@ from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     TopicPartitions,
 )
-from tests.fakes.closed_world import acl
-from tests.fakes.kafka_group_world import commit, kafka_group_world
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.kafka_group_world import commit, kafka_group_world
 
 
 class Member:

@@ -29,7 +29,7 @@ from streamlog.protocols.kafka.messages.sync_group import (
     SyncGroupRequest,
     SyncGroupRequestAssignment,
 )
-from tests.fakes.kafka_group_world import commit, committed, kafka_group_world
+from tests.support.simulated.kafka_group_world import commit, committed, kafka_group_world
 
 SUBSCRIPTION = encode(ConsumerProtocolSubscription(["t"]), 0, bytes(2))
 NATIVE = {"group": "g", "member_id": "m", "instance_id": "n", "topics": ["t"]}

@@ -6,8 +6,13 @@ from streamlog.cluster.view import ClusterView
 from streamlog.groups.survey import take_group_survey
 from streamlog.protocols.kafka.errors import ErrorCode as Code
 from streamlog.protocols.kafka.messages.find_coordinator import FindCoordinatorRequest
-from tests.fakes.kafka_group_world import commit, committed, delete_offsets, kafka_group_world
-from tests.fakes.kafka_world import PORT
+from tests.support.simulated.kafka_group_world import (
+    commit,
+    committed,
+    delete_offsets,
+    kafka_group_world,
+)
+from tests.support.simulated.kafka_world import PORT
 
 NEGATIVE_MIN = 1 - 2**62
 T, U = ("t", 0, 5, "ü"), ("u", 0, 6, "")

@@ -23,8 +23,8 @@ from streamlog.protocols.kafka.records.batches import draft_of, kafka_header, va
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import BatchSet
 from streamlog.v1.record_pb2 import Record, RecordSet
-from tests.fakes.codecs import each_codec  # noqa: F401
-from tests.fakes.kafka_batches import (
+from tests.support.codecs import each_codec  # noqa: F401
+from tests.support.kafka_batches import (
     BASE_MS,
     COMPRESSIONS,
     KINDS,

@@ -11,10 +11,10 @@ from streamlog.protocols.kafka.messages.produce import (
     ProduceRequest,
     TopicProduceData,
 )
-from tests.fakes.kafka_administration import errors
-from tests.fakes.kafka_batches import ODD_HEADERS, ODD_HEADERS_AS_TEXT, Event, batch
-from tests.fakes.kafka_world import KafkaWorld
-from tests.fakes.queue_world import QueueWorld
+from tests.support.kafka_administration import errors
+from tests.support.kafka_batches import ODD_HEADERS, ODD_HEADERS_AS_TEXT, Event, batch
+from tests.support.simulated.kafka_world import KafkaWorld
+from tests.support.simulated.queue_world import QueueWorld
 
 
 class World(KafkaWorld, QueueWorld):

@@ -22,9 +22,9 @@ from streamlog.protocols.kafka.messages.produce import (
 from streamlog.protocols.kafka.records.offsets import EARLIEST, LATEST, MAX_TIMESTAMP
 from streamlog.protocols.kafka.topic_ids import NO_UUID, uuid_of
 from streamlog.v1.log_service_pb2 import OFFSET_SPEC_RECORD
-from tests.fakes.closed_world import acl
-from tests.fakes.kafka_batches import BASE_MS, KINDS, Event, batch, read_batches
-from tests.fakes.kafka_world import ClosedKafkaWorld
+from tests.support.kafka_batches import BASE_MS, KINDS, Event, batch, read_batches
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 MIB = 1 << 20
 

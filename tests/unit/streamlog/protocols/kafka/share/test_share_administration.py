@@ -11,10 +11,10 @@ from streamlog.protocols.kafka.messages.list_groups import ListGroupsRequest
 from streamlog.protocols.kafka.messages.share_group_describe import ShareGroupDescribeRequest
 from streamlog.protocols.kafka.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from streamlog.protocols.kafka.share import directory
-from tests.fakes.closed_world import acl
-from tests.fakes.kafka_administration import errors
-from tests.fakes.kafka_world import KafkaWorld
-from tests.fakes.queue_world import QueueWorld, values
+from tests.support.kafka_administration import errors
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.kafka_world import KafkaWorld
+from tests.support.simulated.queue_world import QueueWorld, values
 
 DESCRIBE = ShareGroupDescribeRequest(["q"])
 DELETE = DeleteGroupsRequest(["q"])

@@ -12,10 +12,10 @@ from streamlog.protocols.kafka.messages.share_group_heartbeat import ShareGroupH
 from streamlog.protocols.kafka.share import sessions
 from streamlog.protocols.kafka.share.acknowledgements import ACCEPT, REJECT, RELEASE
 from streamlog.queues.core.open_messages import READ_AHEAD
-from tests.fakes.closed_world import acl
-from tests.fakes.kafka_batches import BASE_MS, Event, read_batches
-from tests.fakes.kafka_world import KafkaWorld
-from tests.fakes.queue_world import QueueWorld, values
+from tests.support.kafka_batches import BASE_MS, Event, read_batches
+from tests.support.simulated.closed_world import acl
+from tests.support.simulated.kafka_world import KafkaWorld
+from tests.support.simulated.queue_world import QueueWorld, values
 
 
 class World(KafkaWorld, QueueWorld):

@@ -16,7 +16,7 @@ from streamlog.protocols.native.records.responses import RECORDS_BYTES, Response
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.batch_pb2 import BatchSet, RecordBatch
 from streamlog.v1.record_service_pb2 import SubscribeResponse
-from tests.fakes.calls import CALL
+from tests.support.fakes.calls import CALL
 
 MIB: Final = 1 << 20
 BASE: Final = 1_000

@@ -15,9 +15,9 @@ from streamlog.cli.main import build
 from streamlog.client import GroupUnknown, TopicPartition, TopicUnknown
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
-from tests.fakes.cli_shell import Shell
-from tests.fakes.node_processes import until
-from tests.fakes.patience import PATIENCE_S, PATIENT
+from tests.support.patience import PATIENCE_S, PATIENT
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.node_processes import until
 
 
 def results(futures):

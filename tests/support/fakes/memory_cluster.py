@@ -25,8 +25,8 @@ from replication.types import (
     ReplicaId,
     Term,
 )
-from tests.fakes.memory_group import MemoryGroup
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_group import MemoryGroup
+from tests.support.fakes.memory_log import MemoryLog
 
 STEP_S = 0.001
 

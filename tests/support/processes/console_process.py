@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 import httpx
 
-from tests.fakes.node_processes import WAIT_SECONDS, until
+from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 COMMAND = [sys.executable, "-m", "streamlog.cli.main", "console"]
 

@@ -16,7 +16,7 @@ from streamlog.cli import main, remote
 from streamlog.cli.target import Target
 from streamlog.client import Client
 from streamlog.tools.doctor import Finding, diagnose
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 
 class DoctorWorld(NodeWorld):

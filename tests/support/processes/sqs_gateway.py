@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import boto3
 from botocore.config import Config
 
-from tests.fakes.cli_shell import COMMAND, TIMEOUT_S
+from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S
 
 
 def aws_variables(url, key_id="dummy", secret="dummy"):

@@ -20,7 +20,7 @@ from replication.types import (
     Term,
     WriteSequence,
 )
-from tests.fakes.memory_log import MemoryDraft, MemoryLog
+from tests.support.fakes.memory_log import MemoryDraft, MemoryLog
 
 _WRITE = WriteSequence(0)
 

@@ -15,7 +15,7 @@ from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model import status_details
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 CALL_TIMEOUT_MS = 10_000.0
 GROUP = "orders-readers"

@@ -1,6 +1,6 @@
 """Members of a group in a process that may be killed at any time, and what they leave behind.
 
-Usage: python -m tests.fakes.group_member_process BOOTSTRAP GROUP TOPIC DIARY NAME:KIND...
+Usage: python -m tests.support.processes.group_member_process BOOTSTRAP GROUP TOPIC DIARY NAME:KIND...
 KIND: "loop" reads and commits in turn; "worker" hands records to a Worker, and so does "late",
 which commits once a minute: when it is killed, most of what it handled must be handled again.
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.fakes.node_processes import WAIT_SECONDS, free_addresses, until
+from tests.support.processes.node_processes import WAIT_SECONDS, free_addresses, until
 
 COMMAND = [sys.executable, "-m", "streamlog.cli.main"]
 TIMEOUT_S = 180

@@ -14,8 +14,8 @@ from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
 from streamlog.protocols.kafka.messages.sasl_handshake import SaslHandshakeRequest
 from streamlog.protocols.kafka.service import METHOD
-from tests.fakes.closed_world import ClosedWorld
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.closed_world import ClosedWorld
+from tests.support.simulated.node_world import NodeWorld
 
 PORT = 19_092
 

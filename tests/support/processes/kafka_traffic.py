@@ -6,9 +6,9 @@ import aiokafka
 import confluent_kafka
 
 from streamlog.client import Consumer, Producer
-from tests.fakes.kafka_batches import Event, native_events
-from tests.fakes.node_processes import WAIT_SECONDS
-from tests.fakes.patience import PATIENT
+from tests.support.kafka_batches import Event, native_events
+from tests.support.patience import PATIENT
+from tests.support.processes.node_processes import WAIT_SECONDS
 
 
 async def confluent_write(cluster, topic, events, compression="none", **settings):

@@ -1,7 +1,7 @@
 """Queues on whole nodes in virtual time, by their gRPC calls."""
 
 from streamlog.v1 import queue_service_pb2 as pb
-from tests.fakes.closed_world import ClosedWorld
+from tests.support.simulated.closed_world import ClosedWorld
 
 
 class QueueWorld(ClosedWorld):

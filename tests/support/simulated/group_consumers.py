@@ -14,7 +14,7 @@ from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.network import SimNetwork
 from streamlog.client import Admin, ClientClosed, Consumer, ConsumerRecord, Producer, TopicPartition
 from streamlog.client.transport import Environment
-from tests.fakes.group_world import GROUP, SESSION_MS, GroupWorld, new_world
+from tests.support.simulated.group_world import GROUP, SESSION_MS, GroupWorld, new_world
 
 
 class Reader:

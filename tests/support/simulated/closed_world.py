@@ -16,7 +16,7 @@ from streamlog.model.access import scram
 from streamlog.model.access.entries import Acl, Operation, ResourceType, User, new_api_key
 from streamlog.model.access.rules import RULES
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 PASSWORD = "correct horse"
 salted = cache(scram.salted_password)

@@ -23,7 +23,7 @@ from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.storage import identity
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.identity import NodeIdentity
-from tests.fakes.store_harness import (
+from tests.support.simulated.store_harness import (
     IDENTITY,
     Recorder,
     append_values,

@@ -21,7 +21,7 @@ from typer.testing import CliRunner
 
 from streamlog.cli.main import build
 from streamlog.tools.doctor import Finding, checks
-from tests.fakes.cli_shell import Shell
+from tests.support.processes.cli_shell import Shell
 
 ROOT = Path(__file__).parents[2]
 

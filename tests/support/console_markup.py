@@ -6,7 +6,7 @@ import json
 
 from streamlog.client.sync import Client
 from streamlog.tools.console.application import PAGES
-from tests.fakes.node_processes import until
+from tests.support.processes.node_processes import until
 
 MARKUP = "\"'></textarea></title><img/src=x/onerror=alert(1)><x-planted>{{7*7}}"
 TOPIC = {"topic": "planted"}

@@ -15,7 +15,7 @@ from streamlog.access.ports import AccessPorts, Claims, TokenRefused
 from streamlog.client import Acl, Client, Operation, ResourceType, Security
 from streamlog.client.connections.real_environment import SystemClock
 from streamlog.model.access import scram
-from tests.fakes.node_world import NodeWorld
+from tests.support.simulated.node_world import NodeWorld
 
 PASSWORD = "pässword, with=all"
 ALICE = Security(user="alice", password=PASSWORD)

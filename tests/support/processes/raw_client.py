@@ -16,7 +16,7 @@ from streamlog.model.batch import payload_crc32c
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import batch_pb2, record_pb2
 from streamlog.v1 import log_service_pb2 as log
-from tests.fakes.node_processes import NodeProcess, free_addresses, until
+from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 FORMAT_NONE = 1 | 1 << 8
 FORMAT_ZSTD = 1 | 2 << 8

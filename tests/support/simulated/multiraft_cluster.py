@@ -28,7 +28,7 @@ from replication.types import (
     Term,
 )
 from streamlog.storage.entry_codec import BatchEntryCodec
-from tests.fakes.memory_store import MemoryDisk, MemoryStore
+from tests.support.fakes.memory_store import MemoryDisk, MemoryStore
 
 T = TypeVar("T")
 CLUSTER_ID = 0xC1

@@ -20,7 +20,7 @@ from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,
 )
-from tests.fakes.kafka_world import ClosedKafkaWorld
+from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
 
 class KafkaGroupWorld(ClosedKafkaWorld):

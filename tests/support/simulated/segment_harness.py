@@ -25,7 +25,7 @@ from streamlog.storage.segments.segment_file import SegmentCheckpoint, SegmentId
 from streamlog.storage.segments.segment_log import EMPTY_LOG, SegmentLog
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.v1 import batch_pb2, record_pb2
-from tests.fakes.store_harness import VirtualLoop, abandon
+from tests.support.simulated.store_harness import VirtualLoop, abandon
 
 Result = TypeVar("Result")
 

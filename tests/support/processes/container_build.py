@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.fakes.containerfile import Instruction, Stage, read_stages
+from tests.support.processes.containerfile import Instruction, Stage, read_stages
 
 BUILD_SECONDS = 400
 PARTS = ("upper", "work", "python-upper", "python-work", "root")

@@ -18,7 +18,7 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.quantity import parse_quantity, quantity_text
 from streamlog.model.settings.setting import ChoiceSetting, IntegerSetting, Setting
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
-from streamlog.node.resolved_settings import resolve
+from streamlog.node.process.resolved_settings import resolve
 from streamlog.node.settings import replication_settings, store_settings
 
 _SAMPLES: Final = {

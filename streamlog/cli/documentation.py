@@ -19,7 +19,7 @@ import typer.main
 from streamlog.cli.main import build
 from streamlog.cli.remote import CONNECTION_OPTIONS
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.node.setting_names import flag_of
+from streamlog.node.process.setting_names import flag_of
 
 _HEAD: Final = """# Commands
 

@@ -17,6 +17,7 @@ from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.names import groups_of, hint, queues_of, topics_of
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, Target, resolve_target
+from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -51,7 +52,7 @@ CONNECTION_OPTIONS: Final = {
             autocompletion=complete_profiles,
         ),
     ],
-    **{key: Annotated[str | None, security.option(key, hidden=True)] for key in security.MEANINGS},
+    **{key: Annotated[str | None, security.option(key, hidden=True)] for key in MEANINGS},
     "tls": Annotated[bool | None, security.option("tls", hidden=True)],
     "node_certs_dir": Annotated[
         str | None,

@@ -10,8 +10,8 @@ import ast
 from tests.architecture.test_purity import NODE_PACKAGES, ROOT, modules, name_of
 
 SOURCES = [
-    *modules((*NODE_PACKAGES, "streamlog/coordinators", "streamlog/adapters")),
-    *(ROOT / f"streamlog/cli/node/{name}.py" for name in ("logs", "process", "server")),
+    *modules((*NODE_PACKAGES, "streamlog/adapters")),
+    ROOT / "streamlog/cli/node/server.py",
 ]
 STARTS_A_TASK = {"create_task", "ensure_future", "run_coroutine_threadsafe", "Task", "Tasks"}
 REPLACES_A_HOOK = {"set_exception_handler", "excepthook"}
@@ -23,8 +23,8 @@ EXEMPT = {
     "replication/multiraft/host.py:__init__": ENDS_THE_NODE,
     "replication/transport/peers.py:__init__": ENDS_THE_NODE,
     "replication/tasks.py:start": ENDS_THE_NODE,
-    "streamlog/node/process.py:_end_of": ENDS_THE_NODE,
-    "streamlog/node/process.py:_run": ENDS_THE_NODE,
+    "streamlog/node/process/life_cycle.py:_end_of": ENDS_THE_NODE,
+    "streamlog/node/process/life_cycle.py:_run": ENDS_THE_NODE,
     "streamlog/cluster/cluster.py:_spawn": ENDS_THE_NODE,
     "streamlog/protocols/native/records/gateway.py:__init__": ENDS_THE_NODE,
     "streamlog/adapters/defects.py:defects_reported_to": ENDS_THE_NODE,
@@ -38,6 +38,7 @@ EXEMPT = {
     "streamlog/adapters/tcp/kafka_server.py:__init__": ONE_CALL,
     "streamlog/adapters/tcp/kafka_server.py:serve": ONE_CALL,
     "streamlog/adapters/http/operations_server.py:answer": ONE_CALL,
+    "streamlog/adapters/http/asgi_server.py:serving": "It runs in no node, and it is awaited.",
     "streamlog/adapters/tcp/acceptor.py:_accept": ONE_CALL,
     "streamlog/adapters/peers/client.py:__init__": ONE_CALL,
     "streamlog/adapters/peers/server.py:_take_preface": ONE_CALL,

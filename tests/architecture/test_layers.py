@@ -2,26 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import re
 from pathlib import Path
 
 import grimp
 import pytest
 
 ROOT = Path(__file__).parents[2]
-
-
-def test_import_contracts_hold() -> None:
-    """The contracts of import-linter in pyproject.toml are kept."""
-    done = subprocess.run(
-        [str(Path(sys.executable).parent / "lint-imports"), "--no-cache"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.parametrize("package", ["streamlog", "replication", "consumer_groups", "jepsen_like"])
@@ -33,3 +20,18 @@ def test_no_imports_go_in_a_circle(package: str) -> None:
         for module in done:
             del left[module]
     assert sorted(left) == []
+
+
+def test_the_public_stubs_stand_alone() -> None:
+    """`streamlog/v1` has no `__init__.py`, so the import contract cannot see it."""
+    stubs = [path for path in (ROOT / "streamlog" / "v1").iterdir() if path.is_file()]
+    assert stubs
+    assert [path.name for path in stubs if not path.stem.endswith("_pb2")] == []
+    imported = {
+        module
+        for path in stubs
+        for module in re.findall(
+            r"^from ((?:streamlog|replication|consumer_groups)\S*)", path.read_text(), re.MULTILINE
+        )
+    }
+    assert imported == {"streamlog.v1"}

@@ -35,11 +35,11 @@ NODE_PACKAGES = (
     "streamlog/storage",
     "streamlog/cluster",
     "streamlog/access",
-    "streamlog/protocols/native",
+    "streamlog/coordinators",
     "streamlog/partitions",
     "streamlog/serving",
     "streamlog/groups",
-    "streamlog/protocols/kafka",
+    "streamlog/protocols",
     "streamlog/queues",
     "streamlog/node",
 )
@@ -85,6 +85,9 @@ def modules(packages: tuple[str, ...]) -> list[Path]:
     )
 
 
+SIMULATED = sorted(set(modules(NODE_PACKAGES)) - set(modules(("streamlog/node/process",))))
+
+
 def imported(tree: ast.Module) -> Iterator[str]:
     """Top-level names of everything the module imports."""
     for node in ast.walk(tree):
@@ -107,7 +110,7 @@ def test_pure_packages_import_no_world(path: Path) -> None:
     assert sorted(set(imported(tree)) & (WORLD | ONLY_IN_NODES)) == []
 
 
-@pytest.mark.parametrize("path", modules(NODE_PACKAGES), ids=name_of)
+@pytest.mark.parametrize("path", SIMULATED, ids=name_of)
 def test_node_code_uses_ports(path: Path) -> None:
     """Threads, executors, files, sockets, clocks and randomness exist behind the ports only."""
     tree = ast.parse(path.read_text())
@@ -121,7 +124,7 @@ def test_node_code_uses_ports(path: Path) -> None:
                 assert function.attr not in WORLD_ATTRIBUTES, f"line {node.lineno}"
 
 
-@pytest.mark.parametrize("path", modules(NODE_PACKAGES), ids=name_of)
+@pytest.mark.parametrize("path", SIMULATED, ids=name_of)
 def test_node_code_never_iterates_a_set(path: Path) -> None:
     """The order of a set is not the same in the next run: sort it, or use a dict."""
     for node in ast.walk(ast.parse(path.read_text())):

@@ -10,7 +10,7 @@ import yaml
 
 from streamlog.adapters.tls.certificates import load_peer_tls
 from streamlog.model.settings.security import CERTS_DIR_FILES, missing_to_be_closed
-from streamlog.node.resolved_settings import resolve
+from streamlog.node.process.resolved_settings import resolve
 from tests.support.processes.node_processes import free_addresses, until
 
 pytestmark = pytest.mark.long

@@ -18,7 +18,7 @@ from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_
 from streamlog.adapters.network import NodeNetwork
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.node import build_node
-from streamlog.node.process import NodeEnded, serve
+from streamlog.node.process.life_cycle import NodeEnded, serve
 from streamlog.tools.local_cluster import free_ports, serves
 from streamlog.v1 import admin_service_pb2 as admin
 

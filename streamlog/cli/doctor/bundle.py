@@ -165,7 +165,7 @@ def _end_of(path: Path) -> str:
 def _settings(path: Path) -> dict[str, str]:
     """Without comments; nobody knows what stands under an unknown name, or in place of a path."""
     from streamlog.model.settings.node import NODE_SETTINGS
-    from streamlog.node.resolved_settings import read_file
+    from streamlog.node.process.resolved_settings import read_file
 
     return {
         key: value if key in NODE_SETTINGS and "password" not in key else REDACTED
@@ -174,7 +174,7 @@ def _settings(path: Path) -> dict[str, str]:
 
 
 def _zipped(parts: dict[str, Any]) -> bytes:
-    from streamlog.node.logs import redacted
+    from streamlog.node.process.logs import redacted
 
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:

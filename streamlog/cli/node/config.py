@@ -15,8 +15,8 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.setting import readable
-from streamlog.node.resolved_settings import check_settings, resolve, unknown_variables
-from streamlog.node.setting_names import ENVIRONMENT_PREFIX
+from streamlog.node.process.resolved_settings import check_settings, resolve, unknown_variables
+from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 
 
 def show_settings(

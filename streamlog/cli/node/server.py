@@ -16,8 +16,8 @@ from streamlog.cli.node.settings import given, with_options
 from streamlog.cli.options import examples
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.resolved_settings import resolve, unknown_variables
-from streamlog.node.setting_names import ENVIRONMENT_PREFIX
+from streamlog.node.process.resolved_settings import resolve, unknown_variables
+from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -110,8 +110,8 @@ def run_server(
     except process.TooFewDescriptors as error:
         raise CommandFailed(str(error), EXIT_USAGE) from error
 
-    from streamlog.node.logs import Logs
-    from streamlog.node.process import NodeEnded, serve
+    from streamlog.node.process.life_cycle import NodeEnded, serve
+    from streamlog.node.process.logs import Logs
 
     logs = Logs(log_format, log_level, config.node_id, of_grpc=True)
     for note in unknown_variables(os.environ):

@@ -20,7 +20,7 @@ from streamlog.model.settings.setting import (
     field_of,
     readable,
 )
-from streamlog.node.setting_names import flag_of, text_of, variable_of
+from streamlog.node.process.setting_names import flag_of, text_of, variable_of
 
 
 def option_of(setting: Setting[Any]) -> inspect.Parameter:

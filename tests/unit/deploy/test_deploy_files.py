@@ -21,13 +21,13 @@ from streamlog.adapters.process import CONNECTIONS_MIN, OTHER_DESCRIPTORS_MIN
 from streamlog.model.command_failure import EXIT_USAGE
 from streamlog.model.settings.address import host_of, port_of
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.node.resolved_settings import (
+from streamlog.node.process.resolved_settings import (
     check_settings,
     read_file,
     resolve,
     unknown_variables,
 )
-from streamlog.node.setting_names import flag_of
+from streamlog.node.process.setting_names import flag_of
 from tests.support.processes.containerfile import Stage, read_stages
 
 ROOT = Path(__file__).parents[3]

@@ -19,7 +19,7 @@ from streamlog.gateways.sqs.keys import read_keys
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.resolved_settings import check_settings, read_file, resolve
+from streamlog.node.process.resolved_settings import check_settings, read_file, resolve
 from streamlog.tools.certs import directory
 
 SAVED = {

@@ -15,7 +15,7 @@ from streamlog.adapters.identity.access import access_ports
 from streamlog.model.access.scram import MECHANISMS, derive
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.process import NodeEnded, serve
+from streamlog.node.process.life_cycle import NodeEnded, serve
 
 
 async def ports_of(**settings: Any) -> AccessPorts:
@@ -73,6 +73,6 @@ async def test_an_audit_file_in_the_data_directory_is_refused(tmp_path: Path) ->
 
 
 def test_an_open_node_imports_no_cryptography() -> None:
-    program = "import sys, streamlog.node.process, streamlog.adapters.identity.access; print(*sys.modules)"
+    program = "import sys, streamlog.node.process.life_cycle, streamlog.adapters.identity.access; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert not {"jwt", "cryptography"} & set(modules)

@@ -14,8 +14,8 @@ from streamlog.client.security import PUBLIC
 from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.node.resolved_settings import unknown_variables
-from streamlog.node.setting_names import variable_of
+from streamlog.node.process.resolved_settings import unknown_variables
+from streamlog.node.process.setting_names import variable_of
 
 LOGIN = {"user": "admin", "password_file": "p"}
 

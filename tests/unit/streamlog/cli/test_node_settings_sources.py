@@ -14,7 +14,7 @@ from streamlog.cli.node.settings import given, options
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_of
-from streamlog.node.resolved_settings import (
+from streamlog.node.process.resolved_settings import (
     DEFAULT,
     Origin,
     check_settings,
@@ -22,7 +22,7 @@ from streamlog.node.resolved_settings import (
     resolve,
     unknown_variables,
 )
-from streamlog.node.setting_names import flag_of, variable_of
+from streamlog.node.process.setting_names import flag_of, variable_of
 
 
 def run(

@@ -11,7 +11,7 @@ import pytest
 from streamlog.cli.doctor import bundle
 from streamlog.cli.main import main
 from streamlog.client import Admin, ClientError
-from streamlog.node.logs import EventFormatter
+from streamlog.node.process.logs import EventFormatter
 
 URL = "https://me:hunter2@127.0.0.1/x"
 TEXTS = [

@@ -162,7 +162,7 @@ def test_alarms_are_told_in_the_log_and_the_metrics(
     world: GroupWorld, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A member that stands still, and a partition that nobody owns; each over in time."""
-    caplog.set_level(logging.INFO, "streamlog.protocols.native")
+    caplog.set_level(logging.INFO, "streamlog.groups.alarms")
     member = world.join("m1")
     coordinator = world.coordinator_of()
     member.handles = False

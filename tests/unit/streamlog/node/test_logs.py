@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from streamlog.node import logs
-from streamlog.node.logs import EventFormatter, Logs
+from streamlog.node.process import logs
+from streamlog.node.process.logs import EventFormatter, Logs
 
 
 @pytest.fixture(autouse=True)

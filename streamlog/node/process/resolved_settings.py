@@ -28,8 +28,8 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import current_key, field_of, parse_settings
-from streamlog.node.named_files import PATH_KEYS, check_files, paths_in_use
-from streamlog.node.setting_names import (
+from streamlog.node.process.named_files import PATH_KEYS, check_files, paths_in_use
+from streamlog.node.process.setting_names import (
     ENVIRONMENT_PREFIX,
     FORMER_VARIABLES,
     flag_of,

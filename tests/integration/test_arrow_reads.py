@@ -201,4 +201,4 @@ def test_without_pyarrow_the_error_says_what_to_install(bootstrap):
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, timeout=120, check=False
     )
-    assert b"pip install '.[arrow]'" in done.stderr
+    assert b"pip install '.[all]'" in done.stderr

@@ -192,7 +192,7 @@ def columns(page: Path, *head: str) -> list[list[str]]:
 def test_what_replaces_kafkas_calls_and_settings_exists() -> None:
     """Methods, arguments, settings: whatever stands in our columns."""
     page = DOCS / "reference" / "kafka-to-python.md"
-    calls = columns(page, "confluent-kafka", "aiokafka", "here")
+    calls = columns(page, "confluent-kafka", "aiokafka", "streamlog")
     assert len(calls) > 15
     for row in calls:
         for text in re.findall(r"`([^`]+)`", row[2]):

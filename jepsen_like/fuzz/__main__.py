@@ -5,10 +5,8 @@ from __future__ import annotations
 import argparse
 import logging
 import math
-import subprocess
 import sys
 import time
-from pathlib import Path
 from typing import Final
 
 from jepsen_like.fuzz import (
@@ -22,6 +20,7 @@ from jepsen_like.fuzz import (
     tokens,
 )
 from jepsen_like.fuzz.runner import Target, run
+from jepsen_like.long_runs import RESULTS_DIRECTORY, current_commit, record_run
 
 TARGETS: Final = (
     Target("frames", frames.prepare, 2_000),
@@ -33,7 +32,7 @@ TARGETS: Final = (
     Target("requests", requests.prepare, 8, cpu_s_max=30),
     Target("kafka-requests", kafka_requests.prepare, 8, cpu_s_max=30),
 )
-RESULTS: Final = Path(__file__).parents[1] / "results" / "fuzz.txt"
+RESULTS: Final = RESULTS_DIRECTORY / "fuzz.txt"
 SEEDS_END: Final = 2**62
 
 
@@ -52,7 +51,7 @@ def main() -> int:
         if (value := getattr(options, name)) is not None and not value > 0:
             parser.error(f"--{name} is {value}, it must be above 0")
     logging.disable(logging.WARNING)
-    commit, failed = _commit(), False
+    commit, failed = current_commit(), False
     for target in TARGETS:
         if options.target not in {None, target.name}:
             continue
@@ -60,22 +59,15 @@ def main() -> int:
         seeds, began = range(options.seed, SEEDS_END)[:count], time.monotonic()
         result = run(target, seeds, 60 * (options.minutes or math.inf))
         line = (
-            f"{target.name} from seed {options.seed}: {len(result.failures)} failed"
+            f"from seed {options.seed}: {len(result.failures)} failed"
             f" | {(time.monotonic() - began) / 60:.2f} minutes, {result.cpu_s / 60:.2f} of CPU"
             f" | {result.inputs:,} inputs | peak {result.peak_mib} MiB"
         )
-        print(line, flush=True)
+        print(target.name, line, flush=True)
         failed |= bool(result.failures)
         if options.minutes:
-            with RESULTS.open("a", encoding="utf-8") as file:
-                file.write(f"{time.strftime('%Y-%m-%d', time.gmtime())} {commit} {line}\n")
+            record_run(RESULTS, target.name, commit, line)
     return int(failed)
-
-
-def _commit() -> str:
-    command = ["git", "describe", "--always", "--dirty"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return done.stdout.strip() or "unknown"
 
 
 if __name__ == "__main__":

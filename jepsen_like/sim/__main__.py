@@ -19,7 +19,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=300, help="how many seeds (default 300)")
     parser.add_argument("--start", type=int, default=0, help="the first seed (default 0)")
     parser.add_argument(
-        "--minutes", type=float, help="as many seeds as fit; adds a line to jepsen_like/results"
+        "--minutes", type=float, help="as many seeds as fit; recorded in jepsen_like/results"
     )
     parser.add_argument(
         "--processes", type=int, default=os.cpu_count() or 1, help="default: one for each core"

@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from jepsen_like.sim.runs.runner import RESULTS, record
+from jepsen_like.long_runs import RESULTS_DIRECTORY, current_commit, record_run
 from jepsen_like.storm.storm import Storm
 
 
@@ -22,7 +22,7 @@ def main() -> int:
         "--minutes",
         type=float,
         default=0,
-        help="adds a line to jepsen_like/results (default: one round)",
+        help="recorded in jepsen_like/results (default: one round)",
     )
     parser.add_argument("--seed", type=int, default=1, help="default 1")
     arguments = parser.parse_args()
@@ -42,7 +42,7 @@ def main() -> int:
     )
     print(*problems, line, sep="\n")
     if arguments.minutes > 0:
-        record(RESULTS.with_name("storms.txt"), line)
+        record_run(RESULTS_DIRECTORY / "storms.txt", "storm", current_commit(), line)
     if problems:
         return 1
     shutil.rmtree(directory)

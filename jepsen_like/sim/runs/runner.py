@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from jepsen_like.checkers.history import to_json_lines
+from jepsen_like.long_runs import RESULTS_DIRECTORY, current_commit, record_run
 from jepsen_like.sim.options import FAULTS, SimOptions, draw_options
 from jepsen_like.sim.runs.apart import ChildDied, call_apart
 from jepsen_like.sim.runs.failure import Failure, shrink_failure, violations_shown
@@ -41,8 +42,7 @@ SHRUNK_MAX: Final = 3
 INTERRUPTIONS: Final = (signal.SIGINT, signal.SIGTERM)
 PR_SET_PDEATHSIG: Final = 1
 """Of Linux: a signal to be sent when the parent ends."""
-RESULTS: Final = Path(__file__).parents[2] / "results" / "seeds.txt"
-"""One line a long run: date, commit, range, failures, seeds/s."""
+RESULTS: Final = RESULTS_DIRECTORY / "seeds.txt"
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,20 +172,14 @@ def run_many(
 def run_for(
     start: int, minutes: float, processes: int, *, shrink_s: float, only: Sequence[str] = ()
 ) -> bool:
-    """Run seeds from `start` on for so long, and add a line to the results; as `run_many`."""
+    """Run seeds like `run_many`, but for `minutes`, and record the run in the results."""
+    commit = current_commit()
     totals = _run_all(_seeds(start, only), processes, 60 * minutes, shrink_s)
     print(totals)
-    line = _result_line(start, totals) + (f" | {' '.join(only)} seeds only" if only else "")
+    line = _result_line(start, totals)
     print(line)
-    record(RESULTS, line)
+    record_run(RESULTS, "+".join(only) or "all", commit, line)
     return totals.green
-
-
-def record(results: Path, line: str) -> None:
-    """Add the line of a long run, after date and commit."""
-    results.parent.mkdir(exist_ok=True)
-    with results.open("a", encoding="utf-8") as file:
-        file.write(f"{time.strftime('%Y-%m-%d', time.gmtime())} {_commit()} {line}\n")
 
 
 def _seeds(start: int, only: Sequence[str]) -> Iterator[int]:
@@ -246,13 +240,6 @@ def _reservations(totals: Totals) -> str:
     if totals.counts[NOT_JUDGED]:
         said.append(f"{totals.counts[NOT_JUDGED]} histories of appends not judged")
     return "".join(f" | {each}" for each in said)
-
-
-def _commit() -> str:
-    done = subprocess.run(
-        ["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False
-    )
-    return done.stdout.strip() or "unknown"
 
 
 def begin_worker() -> None:

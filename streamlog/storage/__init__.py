@@ -1,1 +1,1 @@
-"""A node's logs on disk: journal, segments, indexes, recovery."""
+"""Stores a node's logs on disk: the journal, segment files, indexes, checkpoints and recovery."""

@@ -1,17 +1,17 @@
-"""Checkpoints: everything of a node's logs that the journal need not say again.
+"""Reads and writes checkpoints, which hold the log state that recovery need not replay.
 
-A checkpoint is a sealed file `checkpoint/<generation, 16 hex digits>.checkpoint` (`sealed_file`,
-magic SLCHECK and a zero byte) that holds a streamlog.storage.v1.Checkpoint. Two generations are kept, and the
-journal files that the older one needs: when the newest file is damaged, recovery begins at the
-one before and replays more.
+A checkpoint is a sealed file (see `sealed_file`; the magic is SLCHECK and a zero byte) named
+`checkpoint/<generation, 16 hex digits>.checkpoint`. It holds a streamlog.storage.v1.Checkpoint. Two
+generations are kept, together with the journal files that the older one needs. If the newest file
+is damaged, recovery begins at the previous one and replays more of the journal.
 
 Invariants:
-- A checkpoint is written only after everything it names is fsynced, and every journal frame that
-  it covers is durable.
+- A checkpoint is written only after everything it names is fsynced, and every journal frame that it
+  covers is durable.
 - Journal files are released only after the checkpoint is durable.
 
-A group is captured only when it changed; the others' serialized messages are used again, so the
-cost of a checkpoint follows the number of active groups.
+A Raft group is captured only if it has changed. The serialized messages of the other groups are
+reused, so the cost of a checkpoint grows with the number of active groups.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ _GROUPS_TAG: Final = storage_pb2.Checkpoint.GROUPS_FIELD_NUMBER << 3 | 2
 
 @dataclass(frozen=True, slots=True)
 class LoadedCheckpoint:
-    """The newest checkpoint that could be read, and what was passed over."""
+    """The newest readable checkpoint, and the damaged ones that were skipped."""
 
     message: storage_pb2.Checkpoint | None
-    """None: there is no checkpoint at all."""
+    """The parsed checkpoint, or None if there is no checkpoint at all."""
     content: bytes
-    """Of that checkpoint."""
+    """The serialized form of `message`."""
     newest_generation: int
     damaged: Sequence[str]
 
 
 def path_of(generation: int) -> str:
-    """Relative path of a checkpoint."""
+    """Return the path of a checkpoint, relative to the data directory."""
     return f"{DIRECTORY}/{generation:016x}{_SUFFIX}"
 
 
 async def write(
     disk: Disk, message: storage_pb2.Checkpoint, groups: Mapping[GroupId, bytes]
 ) -> int:
-    """Write a checkpoint and remove those that are too old; returns its bytes. Raises OSError.
+    """Write a checkpoint, remove outdated ones, and return its size in bytes. Raises OSError.
 
-    `groups` holds serialized GroupCheckpoints; they are put into the message as they are (a
-    field of bytes and one of a message are the same on the wire).
+    `groups` holds serialized GroupCheckpoints. They are appended to the message without being
+    parsed, because a bytes field and a message field have the same wire format.
     """
     parts = [message.SerializeToString(deterministic=True)]
     for group_id in sorted(groups):
@@ -71,10 +71,11 @@ async def write(
 
 
 async def write_content(disk: Disk, generation: int, content: bytes) -> None:
-    """Write a checkpoint that is serialized already; as `write`.
+    """Write an already serialized checkpoint, and remove outdated ones. Raises OSError.
 
-    Recovery writes the checkpoint that it begins with again: it may have been seen in the page
-    cache only, and what recovery removes or cuts on its word must not outlive it.
+    Recovery uses this to rewrite the checkpoint that it starts from. That file may exist only in
+    the page cache, and it must be durable before recovery removes or truncates anything because of
+    it.
     """
     await disk.make_directory(DIRECTORY)
     await disk.sync_directory("")
@@ -85,11 +86,10 @@ async def write_content(disk: Disk, generation: int, content: bytes) -> None:
 
 
 async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
-    """The newest checkpoint that passes its checks; one of another directory does not, unless
-    `directory_id` is None.
+    """Load the newest checkpoint that passes its checks.
 
-    Raises OSError, UnknownVersion, and StorageFailed when there are checkpoints but none can be
-    read.
+    A checkpoint of another data directory counts as damaged, unless `directory_id` is None. Raises
+    OSError, UnknownVersion, or StorageFailed if checkpoints exist but none can be read.
     """
     generations = await _generations(disk)
     damaged: list[str] = []

@@ -1,15 +1,15 @@
 """Takes the checkpoints of a node, one at a time, in the background.
 
-A checkpoint begins when enough was written since the last one, when a change is old enough, when
-the journal runs full, and at a clean stop. Only groups that changed are captured, a few at a time,
-so the fsyncs of thousands of segment files are spread out; the flusher of the journal has a thread
-of its own and does not wait for them.
+A checkpoint begins when enough bytes were written since the last one, when a change is old enough,
+when the journal is nearly full, and at a clean shutdown. Only the Raft groups that changed are
+captured, a few at a time, which spreads out the fsyncs of thousands of segment files. The journal
+writes on its own thread and does not wait for them.
 
 Invariants:
-- `begin_lsn` is taken before the first group is captured, so whatever a group that is not
-  captured did, it did at or below `begin_lsn`.
-- A journal file is released only when no kept checkpoint needs it; when the journal runs full,
-  only the newest counts, and a damaged newest checkpoint then stops the node at its next start.
+- `begin_lsn` is read before the first group is captured, so every change of a group that is not
+  captured lies at or below `begin_lsn`.
+- A journal file is released only when no retained checkpoint needs it. When the journal is nearly
+  full, only the newest checkpoint counts. If that one is then damaged, the node cannot restart.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Checkpointer:
         *,
         on_failed: Callable[[StorageFailed], None],
     ) -> None:
-        """`logs` is the store's own mapping: groups come and go in it."""
+        """`logs` is the store's live mapping, to which the store adds and removes groups."""
         self._disk = disk
         self._directory_id = directory_id
         self._journal = journal
@@ -57,13 +57,15 @@ class Checkpointer:
         self._records: dict[GroupId, bytes] = {}
         self._changed: dict[GroupId, None] = {}
         self.deleted: dict[GroupId, None] = {}
-        """Deletions that are journalled while the directories may still be there."""
+        """Groups whose deletion is journalled but whose directories may still exist."""
         self.heard: dict[NodeId, HeardJournal] = {}
-        """What other nodes said of their journals; each checkpoint has it."""
+        """What other nodes reported about their journals. Every checkpoint stores it."""
         self.outdated_lsn = 0
-        """What other nodes had heard of this node's journal, and is not what is here."""
+        """An LSN of this node's journal that other nodes have seen but that this directory lacks,
+        or 0.
+        """
         self.taking = asyncio.Lock()
-        """Held while a checkpoint is taken: a deletion must not come in between."""
+        """Held while a checkpoint is taken, so that no deletion runs at the same time."""
         self.count = 0
         self.bytes_written = 0
         self._bytes_since = 0
@@ -73,16 +75,16 @@ class Checkpointer:
         self._stopping = False
 
     def recovered(self, generation: int, first_file_sequence: int) -> None:
-        """Number checkpoints on from the one that recovery began with."""
+        """Continue the generation numbers from the checkpoint that recovery started from."""
         self._generation = generation
         self._first_file_before = first_file_sequence
 
     def begin(self) -> None:
-        """Take checkpoints from now on."""
+        """Start the background task that takes checkpoints."""
         self._task = start_background(self._run(), "checkpoints")
 
     async def stop(self) -> None:
-        """Take none any more, and wait for the one under way."""
+        """Stop taking checkpoints, and wait for the one in progress."""
         self._stopping = True
         self._wanted.set()
         if self._timer is not None:
@@ -92,7 +94,7 @@ class Checkpointer:
             await self._task
 
     def changed(self, group_id: GroupId) -> None:
-        """Have the next checkpoint capture the group."""
+        """Mark the group to be captured by the next checkpoint."""
         self._changed[group_id] = None
         if self._timer is None and self._task is not None and not self._stopping:
             self._timer = asyncio.get_running_loop().call_later(
@@ -100,8 +102,10 @@ class Checkpointer:
             )
 
     def wrote(self, size_bytes: int) -> None:
-        """Count bytes that were journalled, or sent straight to a segment; begin a checkpoint when they
-        are many."""
+        """Count bytes written to the journal or directly to a segment.
+
+        A checkpoint is requested when the count reaches `checkpoint_bytes`.
+        """
         self._bytes_since += size_bytes
         if self._bytes_since >= self._settings.checkpoint_bytes:
             self.request()
@@ -116,17 +120,17 @@ class Checkpointer:
         self._changed.pop(group_id, None)
 
     async def take(self, *, clean_stop: bool = False) -> None:
-        """Take a checkpoint; durable when it returns. Raises StorageFailed.
+        """Take a checkpoint, which is durable on return. Raises StorageFailed.
 
-        Must not be cancelled: the groups that it was to capture would not be in the next one, which
-        tells recovery to pass over what they journalled.
+        This call must not be cancelled. The groups that it was to capture would be missing from the
+        next checkpoint, and that checkpoint would make recovery skip their journal frames.
         """
         async with self.taking:
             try:
                 await self._take(clean_stop=clean_stop)
             except StorageFailed:
                 raise
-            except Exception as error:  # After a defect, too, the next checkpoint would be wrong.
+            except Exception as error:  # A bug would also corrupt the next checkpoint.
                 failure = StorageFailed.caused_by("checkpoint", error)
                 self._on_failed(failure)
                 raise failure from error
@@ -137,7 +141,7 @@ class Checkpointer:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        # Recovery takes frames that are missing up to here for lost ones, so they are durable.
+        # Recovery treats missing frames up to this LSN as lost, so they must all be durable.
         begin_lsn = journal.durable_lsn
         first_file = journal.file_holding(begin_lsn + 1)
         changed, self._changed = self._changed, {}
@@ -200,7 +204,7 @@ class Checkpointer:
             try:
                 await self.take()
             except StorageFailed:
-                return  # Told already.
+                return  # The failure was already reported.
 
     def _interval_over(self) -> None:
         self._timer = None

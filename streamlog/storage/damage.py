@@ -1,13 +1,14 @@
-"""Ranges of logs that could not be read back, from when they are found until they are repaired.
+"""Tracks unreadable ranges of logs, from their discovery until their repair.
 
-A read that fails its check, or finds its file gone, reports the whole segment; so does scrubbing,
-which reads what nobody else reads. What is reported is not served; `streamlog/cluster/repair`
-fetches it from another replica, whose bytes are the same, and puts it in place. A snapshot stands
-for all that lies below its log: when it can not be read, that is reported, and a snapshot install
-of the log, or a newer snapshot, repairs it.
+A read that fails its check, or finds its file missing, reports the whole segment. So does
+scrubbing, which reads the data that no client reads. Damaged data is not served.
+`streamlog/cluster/repair` fetches the identical bytes from another replica and replaces the file.
 
-Invariant: a range is in `open` as long as its segment is part of its log and is not repaired, or
-the snapshot not replaced.
+A snapshot represents everything below the start of its log. An unreadable snapshot is reported too.
+A snapshot install or a newer snapshot repairs it.
+
+Invariant: a range stays in `open` as long as its segment is part of its log and is not repaired, or
+as long as the snapshot is not replaced.
 """
 
 from __future__ import annotations
@@ -25,35 +26,36 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class DamagedRange:
-    """One segment of one group's log, or its snapshot."""
+    """A damaged segment of a Raft group's log, or the group's damaged snapshot."""
 
     group_id: GroupId
     start: Offset
     end: Offset
     """Exclusive."""
     where: str
-    """The file, and the byte as far as it is known."""
+    """The file, and the byte position if it is known."""
     detail: str
     of_snapshot: bool = False
-    """Not a segment: what a snapshot stands for, from 0 to where the log begins."""
+    """Whether the snapshot is damaged. The range then reaches from 0 to the start of the log."""
 
     @property
     def key(self) -> DamageKey:
-        """Which one it is, of all that a node has."""
+        """The key that identifies this range on the node."""
         return self.group_id, self.start, self.of_snapshot
 
 
 class DamageReports:
-    """Of one node."""
+    """Holds the unrepaired damage of one node, and notifies listeners of new damage."""
 
     def __init__(self) -> None:
         self.open: dict[DamageKey, DamagedRange] = {}
         self.found = 0
-        """Ranges that were reported since the start."""
+        """The number of ranges reported since the node started."""
         self.repaired = 0
         self.journal_has_gaps = False
-        """Part of the journal could not be read, and the cluster layer did not write that down yet:
-        checkpoints tell the next start."""
+        """Whether part of the journal was unreadable and the cluster layer has not yet recorded
+        that. Checkpoints carry the flag to the next start.
+        """
         self._listeners: list[Callable[[], None]] = []
 
     def on_report(self, listener: Callable[[], None]) -> None:
@@ -61,7 +63,7 @@ class DamageReports:
         self._listeners.append(listener)
 
     def report(self, damaged: DamagedRange) -> None:
-        """Note a range that can not be read; a second report of the same changes nothing."""
+        """Record an unreadable range. Reporting the same range again has no effect."""
         if damaged.key in self.open:
             return
         self.open[damaged.key] = damaged

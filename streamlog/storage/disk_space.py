@@ -1,18 +1,18 @@
-"""Room on the disk of the data directory: what is free, and what of it is held for the node itself.
+"""Tracks the free space of the data directory's disk, and reserves some of it for the node.
 
-Other programs fill disks too. So the reserve is a real file, `reserve`, whose blocks nobody else can
-take. An operation that finds no space gets some of them and is done again; when there is room, the
-reserve is filled up. What a full disk means:
+Other programs can fill the disk too. The reserve is therefore a real file, `reserve`, whose blocks
+nobody else can take. When an operation fails for lack of space, part of the reserve is released and
+the operation is retried. The reserve is refilled when space is available again.
 
-| what | without room |
+| write | behaviour on a full disk |
 |---|---|
-| records | refused, before they get a place in a log (`check`) |
-| metadata, positions of groups: logs that snapshots keep short | taken as long as a quarter of the reserve is left, so that topics can be deleted |
-| what was taken: segments, checkpoints, votes | lives on the reserve; when that is used up too, it waits |
-| the next file of the journal | as well, but does not wait: one may be released meanwhile |
+| records | refused before they get a position in a log (`check`) |
+| logs that snapshots keep short (metadata, committed offsets) | accepted while a quarter of the reserve is left, so that topics can be deleted |
+| work that was already accepted (segments, checkpoints, votes) | uses the reserve, and waits when that is exhausted too |
+| the next journal file | uses the reserve, but does not wait, because an old file may be released meanwhile |
 
-Invariant: fsyncs and durable writes are never done again. Space must not be what they fail for, so
-files are written, or allocated, first.
+Invariant: fsyncs and durable writes are never retried. They must therefore not fail for lack of
+space, so files are written or allocated first.
 """
 
 from __future__ import annotations
@@ -29,27 +29,32 @@ from replication.errors import DiskFull
 from replication.ports import Disk, File
 
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
-"""The disk is full, or what this user may have of it."""
+"""The errors for a full disk and for an exhausted disk quota."""
 PATH: Final = "reserve"
 GIVEN_BYTES_MIN: Final = 1 << 20
-"""Given up at a time, or as much as is asked for: others may take it."""
+"""The least that is released from the reserve at a time. Other programs may take what is released.
+"""
 LEFT_TO_OTHERS: Final = 8
-"""One in so many parts of the reserve stays free while it is filled up."""
+"""While the reserve is refilled, its size divided by this number is left free on the disk."""
 ESSENTIAL_PART: Final = 4
-"""One in so many parts of the reserve is for what was taken, and for starts: each may need a file of
-the journal."""
+"""The reserve's size divided by this number is kept for work that was already accepted, and for
+restarts. Each restart may need a journal file.
+"""
 LOOK_EVERY_S: Final = 1.0
 LOOK_AGAIN_BYTES: Final = 8 << 20
-"""Appended bytes after which the free space is looked at without waiting for the next time."""
+"""After this many appended bytes, the free space is polled ahead of schedule."""
 PAUSE_S: Final = 0.5
-"""Between two tries of what waits for room."""
+"""The delay between retries of an operation that waits for space."""
 
 ResultT = TypeVar("ResultT")
 
 
 class DiskSpace:
-    """What is known of the free space, and the reserve. Others write to the disk, too, so it is looked
-    at each second; what is appended between two looks is subtracted."""
+    """Estimates the free space and manages the reserve file.
+
+    Other programs write to the disk too, so the free space is polled every second. Bytes appended
+    between two polls are subtracted from it.
+    """
 
     def __init__(
         self,
@@ -59,8 +64,9 @@ class DiskSpace:
         on_full: Callable[[str], None] = lambda _: None,
         on_room: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_full` hears, again and again, that records are refused, and why; `on_room` that they are
-        not."""
+        """`on_full` is called repeatedly, with the reason, while records are refused. `on_room` is
+        called repeatedly while they are accepted.
+        """
         self._disk = disk
         self._reserve_bytes = reserve_bytes
         self._on_full, self._on_room = on_full, on_room
@@ -74,12 +80,12 @@ class DiskSpace:
         self._is_full = False
 
     async def start(self, on_failed: Callable[[OSError], None]) -> None:
-        """Fill the reserve, and look after it from now on. Raises OSError."""
+        """Fill the reserve and start polling the free space. Raises OSError."""
         await self._look()
         self._watch = start_background(self._look_on(on_failed), "free space of the disk")
 
     async def stop(self) -> None:
-        """Leave the reserve as it is."""
+        """Stop polling. The reserve file stays on the disk."""
         if self._watch is not None:
             self._watch.cancel()
             await asyncio.wait([self._watch])
@@ -89,26 +95,29 @@ class DiskSpace:
                 self._file = None
 
     def hold(self, reserve_bytes: int) -> None:
-        """From now on the reserve is to be so large."""
+        """Set the target size of the reserve."""
         self._reserve_bytes = reserve_bytes
 
     @property
     def free_bytes(self) -> int:
-        """Left on the disk, the reserve included, as far as is known."""
+        """The estimated free space, including the reserve."""
         return max(0, self._free_bytes - self._appended_bytes)
 
     @property
     def is_full(self) -> bool:
-        """Records are refused, or were a moment ago."""
+        """Whether records are being refused, or were a moment ago."""
         return self._is_full
 
     @property
     def held_bytes(self) -> int:
-        """Of the reserve, at present."""
+        """The current size of the reserve file."""
         return self._held_bytes
 
     def check(self, size_bytes: int, *, essential: bool = False) -> None:
-        """Raises DiskFull when so much must not be appended; `essential`: to a log that must go on."""
+        """Raise DiskFull if there is no room to append `size_bytes`.
+
+        An `essential` append goes to a log that must keep working, and may use most of the reserve.
+        """
         kept = self._reserve_bytes // ESSENTIAL_PART if essential else self._reserve_bytes
         free = self.free_bytes
         if free - size_bytes < kept:
@@ -121,7 +130,10 @@ class DiskSpace:
             self._much_appended.set()
 
     async def give_up(self, size_bytes: int) -> bool:
-        """Let an operation that found no space have part of the reserve; False: nothing is left."""
+        """Release part of the reserve for an operation that found no space.
+
+        Return False if the reserve is exhausted.
+        """
         async with self._changing:
             file = await self._opened()
             if file is None or not self._held_bytes:
@@ -130,7 +142,7 @@ class DiskSpace:
             left = max(0, self._held_bytes - max(size_bytes, GIVEN_BYTES_MIN))
             await file.truncate(left)
             self._held_bytes = left
-            self._free_bytes = left  # Nothing else is.
+            self._free_bytes = left  # Only the reserve is left.
         self._tell_full()
         return True
 
@@ -152,9 +164,9 @@ class DiskSpace:
             if self._held_bytes != self._reserve_bytes:
                 free -= await self._resize(free)
             self._free_bytes = free + self._held_bytes
-        # What was appended before may not be written yet: half of it stays counted.
+        # Bytes appended before the poll may not be written yet, so half of them stay counted.
         self._appended_bytes = self._appended_bytes - before + before // 2
-        # Full is it for a while: records that are refused and taken in turn are no news.
+        # Leaving the full state takes extra space (hysteresis), so that the state does not flap.
         enough = self._reserve_bytes + (
             self._reserve_bytes // LEFT_TO_OTHERS if self._is_full else 0
         )
@@ -165,7 +177,7 @@ class DiskSpace:
             self._on_room()
 
     async def _resize(self, free_bytes: int) -> int:
-        """Let the reserve be as large as it is to be, as far as there is room; returns its growth."""
+        """Resize the reserve towards its target, as far as space allows. Return its growth."""
         file = await self._opened(create=self._reserve_bytes > 0)
         if file is None:
             return 0
@@ -175,7 +187,7 @@ class DiskSpace:
         if after != before:
             try:
                 await file.truncate(after)
-            except OSError as error:  # Somebody was faster.
+            except OSError as error:  # Another writer took the space first.
                 if error.errno not in NO_SPACE:
                     raise
                 await file.truncate(before)
@@ -184,7 +196,7 @@ class DiskSpace:
         return after - before
 
     async def _opened(self, *, create: bool = False) -> File | None:
-        """The reserve; None when there is none, and no room for one."""
+        """Return the open reserve file, or None if it does not exist and was not created."""
         if self._file is not None:
             return self._file
         try:
@@ -199,7 +211,7 @@ class DiskSpace:
                     raise
                 return None
         self._held_bytes = await self._file.size()
-        with suppress(OSError):  # A copy of the directory may have a hole here.
+        with suppress(OSError):  # In a copied directory the file may be sparse.
             await self._file.truncate(self._held_bytes)
         return self._file
 
@@ -213,19 +225,24 @@ class DiskSpace:
 
 
 class PatientDisk:
-    """`replication.ports.Disk` on another one, where what finds no space gets some of the reserve, or
-    waits for room."""
+    """A `replication.ports.Disk` wrapper that retries operations which fail for lack of space.
+
+    It releases part of the reserve for them, or waits until space is available.
+    """
 
     def __init__(self, disk: Disk, space: DiskSpace) -> None:
         self._disk, self._space = disk, space
         self._waits = True
-        # These need no space, or are not to be done again.
+        # These calls need no space, or must not be retried.
         self.list_directory = disk.list_directory
         self.sync_directory = disk.sync_directory
         self.lock = disk.lock
 
     def wait_no_more(self) -> None:
-        """Let what finds no space fail from now on: the node stops, and does it after the next start."""
+        """Make operations fail instead of waiting for space.
+
+        This is for shutdown. The node repeats the work after its next start.
+        """
         self._waits = False
 
     async def open(
@@ -257,7 +274,10 @@ class PatientDisk:
         *,
         waits: bool = True,
     ) -> ResultT:
-        """Do it, again while there is no space for it. Raises OSError for all else."""
+        """Run the operation, and retry it while there is no space. Raises OSError for other errors.
+
+        If waiting is disabled, an exhausted reserve raises OSError too.
+        """
         while True:
             try:
                 return await operation()
@@ -272,9 +292,10 @@ class PatientDisk:
 
 
 class _PatientFile:
-    """`replication.ports.File`; only what takes new space takes the detour.
+    """A `replication.ports.File` wrapper that retries the calls which allocate space.
 
-    Nobody writes to a file before an earlier write to it has ended, so the order stays.
+    Retries cannot reorder writes, because no caller writes to a file before its previous write has
+    finished.
     """
 
     def __init__(self, file: File, disk: PatientDisk, *, waits: bool) -> None:

@@ -1,10 +1,10 @@
-"""Raft entries as batches: the codec that replication is given.
+"""Encodes Raft entries as batches. The replication layer is given this codec.
 
-A control entry is a batch of one offset whose payload is a `ControlRecord`; a state machine's
-entry is a batch of records with null keys. Frames that arrive from a peer are taken apart here,
-each with its checksum, identity and place checked; only control frames are parsed further.
+A control entry is a batch of one offset whose payload is a `ControlRecord`. A state machine's entry
+is a batch of records with null keys. Frames that arrive from a peer are split here, and the
+checksum, identity and position of each are checked. Only control frames are parsed further.
 
-Neighbours: `streamlog/model/batch` (bytes of a frame), `replication.log.EntryCodec` (contract).
+`streamlog/model/batch` defines the bytes of a frame, and `replication.log.EntryCodec` the contract.
 """
 
 from __future__ import annotations
@@ -42,23 +42,23 @@ from streamlog.model.record_set import (
 from streamlog.v1 import batch_pb2
 
 CONTROL_VERSION: Final = 1
-"""Newest version of a known control record's body that this code understands."""
+"""The newest version of a known control record's body that this code understands."""
 
 
 def topic_identity(group: GroupCreation) -> int:
-    """What frames carry as topic id: the topic's, or the group's outside topics."""
+    """Return the topic id that frames carry. Logs outside topics use the Raft group's id."""
     return group.topic_id if group.kind == "partition" else int(group.group_id)
 
 
 class BatchEntryCodec:
-    """Implements replication.log.EntryCodec. One per event loop: it owns a zstd context."""
+    """Implements replication.log.EntryCodec. Use one per event loop: it owns a zstd context."""
 
     def __init__(self) -> None:
         self._compressor = new_compressor()
         self._decompressor = new_decompressor()
 
     def control(self, group: GroupCreation, body: ControlBody, wall_ms: int) -> BatchDraft:
-        """A control entry (span 1); `wall_ms` is its timestamp."""
+        """Build a control entry of one offset, with `wall_ms` as its timestamp."""
         record = batch_pb2.ControlRecord(version=CONTROL_VERSION)
         match body:
             case LeaderNoOp():
@@ -82,7 +82,7 @@ class BatchEntryCodec:
         )
 
     def records(self, group: GroupCreation, values: Sequence[bytes], wall_ms: int) -> BatchDraft:
-        """One entry with a record (null key) for each value, 1 to 16,384."""
+        """Build one entry with a null-keyed record for each of 1 to 16,384 values."""
         return draft_of_values(
             values,
             topic_id=topic_identity(group),
@@ -94,7 +94,7 @@ class BatchEntryCodec:
     def split(
         self, group: GroupCreation, frames: bytes
     ) -> tuple[tuple[EntryMeta, ...], tuple[bytes, ...]]:
-        """Check every frame (lengths, CRC, identity, contiguity) and take the run apart.
+        """Split a run of frames, and check each one's lengths, CRC, identity and contiguity.
 
         Raises LogCorrupt.
         """
@@ -129,10 +129,10 @@ class BatchEntryCodec:
         return tuple(entries), tuple(parts)
 
     def values(self, frames: bytes) -> Sequence[tuple[Offset, bytes]]:
-        """Offsets and values of the records of data entries; control entries are skipped.
+        """Return the offset and value of each record. Control entries are skipped.
 
-        The frames were checked before: by `split`, or by the log that they were read from.
-        Raises LogCorrupt when a payload does not decode.
+        The frames must already have been checked, by `split` or by the log that they were read
+        from. Raises LogCorrupt if a payload cannot be decoded.
         """
         found: list[tuple[Offset, bytes]] = []
         for position, header in iterate_frames(frames):
@@ -157,9 +157,9 @@ class BatchEntryCodec:
 
 
 def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMeta:
-    """What replication needs of a whole frame; parses the payload of control frames only.
+    """Return the metadata that replication needs of a frame. Only control payloads are parsed.
 
-    Raises LogCorrupt for a version of format or control record that this code does not know.
+    Raises LogCorrupt for an unknown version of the format or of a control record.
     """
     version = header.format_and_flags & VERSION_MASK
     if not 1 <= version <= NEWEST_FORMAT_VERSION:
@@ -214,7 +214,7 @@ def _read_control(
 
 
 def read_entry(group_id: GroupId, frame: bytes) -> EntryMeta:
-    """`entry_meta` of one frame whose CRC was checked. Raises LogCorrupt."""
+    """Return `entry_meta` for one frame whose CRC was already checked. Raises LogCorrupt."""
     try:
         return entry_meta(group_id, frame, read_header(frame))
     except CorruptFrame as error:

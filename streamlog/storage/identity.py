@@ -1,15 +1,15 @@
-"""Who a data directory is: its cluster, its node, itself.
+"""Stores the identity of a data directory: its cluster id, node id and directory id.
 
 `node.identity` is a sealed file (`sealed_file`) that holds a streamlog.storage.v1.NodeIdentity. It
-is written when the directory is formatted; only a cluster id that was not known then is added, and
-while the node runs a damaged file is written anew. The directory id is also the journal's id, so a
-journal file that was copied in from another directory never passes a checksum.
+is written when the directory is formatted. It is rewritten only to add a cluster id that was not
+yet known, or when the running node finds it damaged. The directory id is also the journal's id, so
+a journal file copied from another directory never passes a checksum.
 
-`running` is an empty file that is there while a node runs: when a start finds it, the stop before
-was not clean.
+`running` is an empty file that exists while a node runs. If a starting node finds it, the previous
+shutdown was not clean.
 
-Invariant: a directory that holds anything else but no identity is refused, never formatted: a
-blank disk under an old id must not pass as the old node.
+Invariant: a directory that has other content but no identity is refused and never formatted. A
+blank disk under an old node id must not pass as the old node.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _MAGIC: Final = b"SLIDENT\0"
 
 
 class IdentityRefused(Exception):
-    """The data directory is not what the node was told it is."""
+    """The data directory does not have the identity that the node expects."""
 
     def __init__(self, path: str, reason: str) -> None:
         self.path, self.reason = path, reason
@@ -54,9 +54,9 @@ class NodeIdentity:
 async def format_directory(
     disk: Disk, random: Random, *, cluster_id: int, node_id: NodeId, wall_ms: int
 ) -> NodeIdentity:
-    """Make an empty directory the node's; durable when it returns.
+    """Give an empty directory a new identity, which is durable on return.
 
-    Raises IdentityRefused when the directory holds anything, OSError.
+    Raises IdentityRefused if the directory is not empty or the node id is out of range, or OSError.
     """
     if not 1 <= node_id < 1 << 31:
         raise IdentityRefused(PATH, f"node id {node_id} is not in 1 to {(1 << 31) - 1}")
@@ -81,9 +81,9 @@ async def format_directory(
 
 
 async def adopt_cluster(disk: Disk, identity: NodeIdentity, cluster_id: int) -> NodeIdentity:
-    """Note the cluster that a directory formatted without one (cluster id 0) belongs to.
+    """Record the cluster id in a directory that was formatted without one (cluster id 0).
 
-    Raises IdentityRefused when it belongs to another already, OSError.
+    Raises IdentityRefused if the directory already belongs to another cluster, or OSError.
     """
     if identity.cluster_id == cluster_id:
         return identity
@@ -99,7 +99,7 @@ async def adopt_cluster(disk: Disk, identity: NodeIdentity, cluster_id: int) -> 
 
 
 async def write_identity(disk: Disk, identity: NodeIdentity) -> None:
-    """Write the directory's identity; durable when it returns. Raises OSError."""
+    """Write the directory's identity, which is durable on return. Raises OSError."""
     cluster_high, cluster_low = halves(identity.cluster_id)
     directory_high, directory_low = halves(identity.directory_id)
     message = storage_pb2.NodeIdentity(
@@ -115,9 +115,9 @@ async def write_identity(disk: Disk, identity: NodeIdentity) -> None:
 
 
 async def load_identity(disk: Disk) -> NodeIdentity | None:
-    """The directory's identity; None when it has none.
+    """Return the directory's identity, or None if it has none.
 
-    Raises IdentityRefused when it is damaged or of a newer version, OSError.
+    Raises IdentityRefused if the file is damaged or has a newer version, or OSError.
     """
     try:
         sealed = await read_sealed(disk, PATH, _MAGIC, FORMAT_VERSION)
@@ -141,10 +141,10 @@ async def load_identity(disk: Disk) -> NodeIdentity | None:
 
 
 async def identity_damage(disk: Disk, identity: NodeIdentity) -> str | None:
-    """Why the directory does not tell this identity, which it was given; None: it does.
+    """Return why the identity file no longer holds `identity`, or None if it still does.
 
-    Raises OSError when that can not be known (an error of the medium, EIO, is damage), and
-    IdentityRefused when the path leads to another node's directory by now.
+    A media error (EIO) counts as damage. Raises OSError for any other read error, and
+    IdentityRefused if the path now leads to another node's directory.
     """
     try:
         found = await load_identity(disk)
@@ -166,8 +166,11 @@ async def identity_damage(disk: Disk, identity: NodeIdentity) -> str | None:
 
 
 async def mark_running(disk: Disk) -> bool:
-    """Note that the node runs, durably. True when the mark of an earlier run was still there:
-    that run did not stop cleanly. Raises OSError."""
+    """Record durably that the node is running. Raises OSError.
+
+    Return True if the marker of an earlier run still existed, which means that it did not stop
+    cleanly.
+    """
     try:
         file = await disk.open(RUNNING_PATH, create=True)
     except OSError as error:
@@ -180,6 +183,6 @@ async def mark_running(disk: Disk) -> bool:
 
 
 async def mark_stopped(disk: Disk) -> None:
-    """Note a clean stop. Raises OSError."""
+    """Record a clean shutdown. Raises OSError."""
     await disk.remove(RUNNING_PATH)
     await disk.sync_directory("")

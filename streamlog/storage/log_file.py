@@ -1,8 +1,8 @@
-"""Sealed files of one log that say whose they are: states and snapshots.
+"""Reads and writes the sealed files that belong to one log: saved states and snapshots.
 
-The content begins with the log's identity (format version 2; version 1 had none), so that a file
-of another log, which landed here by a misdirected write or an operator's hand, is not taken for
-the log's own (docs/internals/formats-journal.md).
+From format version 2 on, the content begins with the log's identity. A file of another log, put
+here by a misdirected write or by an operator, is therefore not mistaken for this log's own. See
+docs/internals/formats-journal.md.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _IDENTITY: Final = struct.Struct("<QQQIQ")
 async def write_log_file(
     disk: Disk, path: str, magic: bytes, identity: SegmentIdentity, content: bytes
 ) -> None:
-    """Replace the file at `path`; durable when it returns. Raises OSError."""
+    """Replace the file at `path`, which is durable on return. Raises OSError."""
     head = _IDENTITY.pack(
         *halves(identity.cluster_id),
         identity.topic_id,
@@ -36,9 +36,9 @@ async def write_log_file(
 async def read_log_file(
     disk: Disk, path: str, magic: bytes, identity: SegmentIdentity | None
 ) -> bytes | None:
-    """Content without the identity; None when there is no file. `identity` None: any.
+    """Return the content after the identity, or None if the file does not exist.
 
-    Raises DamagedFile, UnknownVersion, OSError.
+    If `identity` is None, any identity is accepted. Raises DamagedFile, UnknownVersion or OSError.
     """
     sealed = await read_sealed(disk, path, magic, LOG_FILE_VERSION)
     if sealed is None:

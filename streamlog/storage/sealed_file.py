@@ -1,8 +1,11 @@
-"""Small files that are written whole: identity, checkpoints, snapshots.
+"""Reads and writes sealed files: small checksummed files that are replaced atomically.
 
-Magic, checksum, format version and length come before the content (docs/internals/formats-journal.md).
-A file appears by write to `<path>.tmp`, fsync, rename, fsync of the directory: after a crash the
-path holds the old content, the new one, or nothing when there was no old one; never a part.
+The identity, checkpoints and snapshots are sealed files. The magic, checksum, format version and
+length precede the content (docs/internals/formats-journal.md).
+
+A file is written to `<path>.tmp`, fsynced and renamed, and then the directory is fsynced. After a
+crash the path holds the old content (or nothing, if there was none) or the new content, never a
+part.
 """
 
 from __future__ import annotations
@@ -39,14 +42,14 @@ class UnknownVersion(DamagedFile):
 
 
 class Sealed(NamedTuple):
-    """What a file holds."""
+    """The format version and the content of a sealed file."""
 
     version: int
     content: bytes
 
 
 async def create_anew(disk: Disk, path: str, *, journal: bool = False) -> File:
-    """An empty file, in the place of what an earlier try left. Raises OSError."""
+    """Create an empty file, replacing any left by an earlier attempt. Raises OSError."""
     try:
         return await disk.open(path, create=True, journal=journal)
     except OSError as error:
@@ -57,7 +60,7 @@ async def create_anew(disk: Disk, path: str, *, journal: bool = False) -> File:
 
 
 async def write_sealed(disk: Disk, path: str, magic: bytes, version: int, content: bytes) -> None:
-    """Replace the file at `path`; durable when it returns. Raises OSError."""
+    """Replace the file at `path`, which is durable on return. Raises OSError."""
     temporary = path + _TEMPORARY_SUFFIX
     rest = _AFTER_CRC.pack(version, len(content))
     crc = google_crc32c.extend(google_crc32c.value(rest), content)
@@ -74,7 +77,7 @@ async def write_sealed(disk: Disk, path: str, magic: bytes, version: int, conten
 
 
 async def read_sealed(disk: Disk, path: str, magic: bytes, version_max: int) -> Sealed | None:
-    """The file; None when there is none. Raises DamagedFile, OSError."""
+    """Read and check a file. Return None if it does not exist. Raises DamagedFile or OSError."""
     try:
         file = await disk.open(path, writable=False)
     except FileNotFoundError:

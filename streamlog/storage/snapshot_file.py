@@ -1,8 +1,9 @@
-"""A state machine's snapshot, one per copy of a group's log.
+"""Reads and writes a state machine's snapshot. Each generation of a Raft group's log has one.
 
-A sealed file of the log (`log_file`, magic `SLSNAPS` and a zero byte) beside the directory of the
-copy's segments, and of the same number. After the identity, little-endian: u64 end offset, u64 term
-of the entry before it, then the state machine's bytes.
+The snapshot is a sealed log file (see `log_file`; the magic is `SLSNAPS` and a zero byte). It is
+stored next to the generation's segment directory and has the same number. After the identity it
+holds, little-endian: u64 end offset, u64 term of the entry before it, then the state machine's
+bytes.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _HEAD: Final = struct.Struct("<QQ")
 async def save(
     disk: Disk, path: str, identity: SegmentIdentity, through: LogPosition, data: bytes
 ) -> None:
-    """Replace the snapshot; durable when it returns. Raises OSError."""
+    """Replace the snapshot, which is durable on return. Raises OSError."""
     content = _HEAD.pack(through.end, through.term) + data
     await write_log_file(disk, path, _MAGIC, identity, content)
 
@@ -32,10 +33,11 @@ async def save(
 async def load_below(
     disk: Disk, path: str, identity: SegmentIdentity, start: Offset, *, freed_by_snapshots: bool
 ) -> tuple[LogPosition, bytes] | None:
-    """The snapshot that a log needs which begins at `start`; None when there is none, or none that
-    can be read, and the log is whole.
+    """Load the snapshot for a log that begins at `start`.
 
-    Raises as `load`; LogCorrupt also when what lies between the snapshot and the log is not here.
+    Return None if no snapshot is needed: it is missing or unreadable and the log begins at 0, or it
+    is missing and the log is not `freed_by_snapshots`. Raises the same errors as `load`, and
+    LogCorrupt if there is a gap between the snapshot and the log.
     """
     try:
         loaded = await load(disk, path, identity)
@@ -56,8 +58,10 @@ def check_reach(
     *,
     freed_by_snapshots: bool,
 ) -> None:
-    """Raises LogCorrupt unless a snapshot up to `end` (None: there is none) and a log that begins
-    at `start` have everything between them."""
+    """Raise LogCorrupt if there is a gap between the snapshot's `end` and the log's `start`.
+
+    `end` is None if there is no snapshot.
+    """
     if end is None and start > 0 and freed_by_snapshots:
         detail = f"is missing, and the log begins at offset {start}"
         raise LogCorrupt(identity.group_id, path, detail)
@@ -69,8 +73,10 @@ def check_reach(
 async def load(
     disk: Disk, path: str, identity: SegmentIdentity
 ) -> tuple[LogPosition, bytes] | None:
-    """The snapshot; None when there is none. Raises LogCorrupt; StorageFailed when a newer version
-    of the software wrote it; OSError."""
+    """Return the snapshot's position and bytes, or None if there is no snapshot.
+
+    Raises LogCorrupt, OSError, or StorageFailed if a newer release wrote it.
+    """
     try:
         content = await read_log_file(disk, path, _MAGIC, identity)
     except UnknownVersion as error:

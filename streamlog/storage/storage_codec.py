@@ -1,4 +1,4 @@
-"""The protobuf messages of the store, to and from the words of replication."""
+"""Converts between the store's protobuf messages and the types of the replication layer."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from replication.v1.membership_mapping import membership_from_proto, membership_
 from streamlog.storage.v1 import storage_pb2
 
 MembershipsAt = tuple[tuple[Offset, Membership], ...]
-"""Membership in force at a log's start, then each later one; by offset ascending."""
+"""The membership in force at a log's start, then each later one, in ascending offset order."""
 
 LogStartsAt = tuple[tuple[Offset, Offset], ...]
-"""(offset of the entry, start) of the entries that move a log's start; by offset ascending."""
+"""The (entry offset, new start) of each entry that moves a log's start, in ascending offset order.
+"""
 
 
 def encode_memberships(
     memberships: Sequence[tuple[Offset, Membership]],
 ) -> list[storage_pb2.MembershipAt]:
-    """To the messages."""
+    """Convert memberships to protobuf messages."""
     return [
         storage_pb2.MembershipAt(offset=offset, membership=membership_to_proto(membership))
         for offset, membership in memberships
@@ -31,42 +32,42 @@ def encode_memberships(
 
 
 def decode_memberships(messages: Iterable[storage_pb2.MembershipAt]) -> MembershipsAt:
-    """From the messages."""
+    """Convert protobuf messages to memberships."""
     return tuple((Offset(m.offset), membership_from_proto(m.membership)) for m in messages)
 
 
 def log_starts_of(entries: Iterable[EntryMeta]) -> LogStartsAt:
-    """Those of the entries that move the log's start."""
+    """Return the offset and new start of each entry that moves the log's start."""
     return tuple((e.base, e.log_start) for e in entries if e.log_start is not None)
 
 
 def encode_log_starts(log_starts: LogStartsAt) -> list[storage_pb2.LogStartAt]:
-    """To the messages."""
+    """Convert moves of the log's start to protobuf messages."""
     return [storage_pb2.LogStartAt(offset=offset, start=start) for offset, start in log_starts]
 
 
 def decode_log_starts(messages: Iterable[storage_pb2.LogStartAt]) -> LogStartsAt:
-    """From the messages."""
+    """Convert protobuf messages to moves of the log's start."""
     return tuple((Offset(m.offset), Offset(m.start)) for m in messages)
 
 
 def pending_log_starts(log_starts: LogStartsAt, start: Offset) -> LogStartsAt:
-    """Those that would move the start beyond `start`."""
+    """Return the entries that would move the log's start beyond `start`."""
     return tuple(entry for entry in log_starts if entry[1] > start)
 
 
 def encode_terms(terms: Sequence[tuple[Term, Offset]]) -> list[storage_pb2.TermAt]:
-    """To the messages."""
+    """Convert a term table to protobuf messages."""
     return [storage_pb2.TermAt(term=term, start_offset=start) for term, start in terms]
 
 
 def decode_terms(messages: Iterable[storage_pb2.TermAt]) -> tuple[tuple[Term, Offset], ...]:
-    """From the messages."""
+    """Convert protobuf messages to a term table."""
     return tuple((Term(m.term), Offset(m.start_offset)) for m in messages)
 
 
 def rebase_memberships(memberships: MembershipsAt, start: Offset) -> MembershipsAt:
-    """The membership in force at `start`, then the later ones."""
+    """Return the membership in force at `start`, followed by the later ones."""
     in_force = memberships[0][1]
     later: list[tuple[Offset, Membership]] = []
     for offset, membership in memberships[1:]:

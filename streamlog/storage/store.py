@@ -1,11 +1,11 @@
-"""The node's store: every group's log, one journal, checkpoints.
+"""The node's store, which holds the logs of all Raft groups, one journal, and the checkpoints.
 
 `NodeStore` implements replication.log.LogStore. It owns what the groups share: the journal, the
-checkpoints, the tasks that work on files, the bounds, and the one thing that must happen once:
-when the disk fails, everything stops, and nothing is ever reported complete again.
+checkpoints, the tasks that work on files, and the limits. It also handles disk failure. After the
+first failure everything stops, and no write is ever reported complete again.
 
-Neighbours: `group_log` (one group), `write_queue` (its order), `group_files` (its files),
-`journal/` (group commit), `checkpointer`, `recovery`.
+Related modules are `group_log` (one group's log), `write_queue` (the order of its writes),
+`group_files` (its files), `journal/` (group commit), `checkpointer` and `recovery`.
 """
 
 from __future__ import annotations
@@ -48,20 +48,20 @@ from streamlog.storage.segments.segment_resources import SegmentResources, Segme
 from streamlog.storage.store_settings import StoreSettings
 
 UNWRITTEN_FACTOR: Final = 4
-"""Data is refused at so many times `unwritten_bytes_max`."""
+"""Data is refused when the unwritten bytes would exceed this multiple of `unwritten_bytes_max`."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreCounters:
-    """What the store wrote since the process started."""
+    """Counts what the store has written since the process started."""
 
     appended_bytes: int
-    """Taken from callers: what is acknowledged in the end."""
+    """Bytes accepted from callers, which are eventually acknowledged."""
     journal_bytes: int
-    """Marks and padding included."""
+    """Bytes written to the journal, including marks and padding."""
     segment_bytes: int
     direct_bytes: int
-    """Of the segment bytes those that the journal only refers to."""
+    """The part of `segment_bytes` for which the journal holds only a reference."""
     checkpoint_bytes: int
     flushes: int
     frames: int
@@ -70,12 +70,12 @@ class StoreCounters:
 
 
 def default_segment_settings(_: GroupCreation) -> SegmentSettings:
-    """The same for every log."""
+    """Return the default settings for every log."""
     return SegmentSettings()
 
 
 class NodeStore:
-    """All logs of a node."""
+    """Creates, recovers and deletes the logs of a node, and owns the resources that they share."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class NodeStore:
         segment_settings_of: Callable[[GroupCreation], SegmentSettings] = default_segment_settings,
         space: DiskSpace | None = None,
     ) -> None:
-        """The disk is locked and formatted (`identity`) by the caller; `space` is of the same disk."""
+        """The caller must have locked and formatted the disk. `space` must track the same disk."""
         self._disk = disk
         self.settings = settings if settings is not None else StoreSettings()
         self.segment_logs = SegmentLogs(
@@ -109,10 +109,12 @@ class NodeStore:
             may_grow=lambda: not self.space.is_full,
         )
         self._all: dict[GroupId, GroupLog] = {}
-        """Those whose creation is not durable yet included."""
+        """All logs, including those whose creation is not durable yet."""
         self._logs: dict[GroupId, ReplicaLog] = {}
         self._deleting: dict[GroupId, asyncio.Future[None]] = {}
-        """Done when the group's directory is gone for good; until then no log of its id is made."""
+        """Futures that resolve when a group's directory is durably removed. Until then, no log with
+        the same id is created.
+        """
         self._checkpointer = Checkpointer(
             disk,
             self._journal_id,
@@ -128,24 +130,25 @@ class NodeStore:
         self._unwritten: dict[GroupId, int] = {}
         self._unwritten_bytes = 0
         self._next_sweep_bytes = 0
-        """Unwritten logs are not gone through again before so many bytes were appended in all."""
+        """The value of `appended_bytes` before which unwritten logs are not swept again."""
         self.appended_bytes = 0
         self._direct_bytes = 0
         self._journal_bytes_seen = 0
         self._failure: StorageFailed | None = None
         self._stopped = False
         self.heard_lsn = 0
-        """Other nodes heard that this one's journal was durable up to there; to be set before
-        `start`."""
+        """The LSN up to which other nodes know that this journal was durable. Set it before
+        `start`.
+        """
         self.recovered: Recovered | None = None
         """What recovery found; set by `start`."""
         self.unclean_start = False
-        """The stop before was not clean; set by `start`."""
+        """Whether the previous shutdown was not clean. `start` sets it."""
 
     # replication.log.LogStore.
 
     async def start(self, listener: LogListener) -> None:
-        """Recover. Raises StorageFailed when the node must not start."""
+        """Recover the logs and start the store. Raises StorageFailed if the node must not start."""
         self._listener = listener
         try:
             await self._start()
@@ -174,7 +177,7 @@ class NodeStore:
         if self._failure is not None:
             raise self._failure
         group_id = creation.group_id
-        # A replica may come back to a node that an older one of its group has left.
+        # A new replica can be created here while an older one of its group is being deleted.
         while (deletion := self._deleting.get(group_id)) is not None:
             await asyncio.shield(deletion)
         log = self._all.get(group_id)
@@ -219,7 +222,7 @@ class NodeStore:
         self._stopped = True
         await self._checkpointer.stop()
         if self._failure is None:
-            with contextlib.suppress(StorageFailed):  # Told already; what follows only closes.
+            with contextlib.suppress(StorageFailed):  # It was already reported. Close anyway.
                 await self._checkpointer.take(clean_stop=True)
         while self._tasks:
             await asyncio.wait(list(self._tasks))
@@ -233,7 +236,7 @@ class NodeStore:
         except OSError as error:
             self.fail(StorageFailed("stopping the store", str(error)))
 
-    # More that the node uses.
+    # Further interface for the node.
 
     @property
     def counters(self) -> StoreCounters:
@@ -258,16 +261,16 @@ class NodeStore:
 
     @property
     def damage(self) -> DamageReports:
-        """What could not be read back and is not repaired yet."""
+        """The ranges that could not be read and are not repaired yet."""
         return self.segment_logs.resources.damage
 
     @property
     def unknown_directories(self) -> Sequence[str]:
-        """Directories that nothing accounts for: left alone, for an operator to look at."""
+        """Directories that belong to no known group. They are left for an operator to inspect."""
         return self.recovered.unknown if self.recovered is not None else ()
 
     async def checkpoint_now(self) -> None:
-        """Take a checkpoint; durable when it returns. Raises StorageFailed."""
+        """Take a checkpoint, which is durable on return. Raises StorageFailed."""
         await self._to_its_end(self._checkpointer.take(), "checkpoint")
 
     def request_checkpoint(self) -> None:
@@ -277,16 +280,16 @@ class NodeStore:
     # For the parts of the store (LogHost).
 
     def admit(self, size_bytes: int, *, essential: bool) -> None:
-        """Raises DiskFull, Overloaded, StorageFailed when so much data can not be taken.
+        """Raise DiskFull, Overloaded or StorageFailed if `size_bytes` of data cannot be accepted.
 
-        Asked before an entry gets its place in a log, because afterwards it can not be refused.
-        Votes, truncations, control entries and deletions are never asked about: the reserves are
-        theirs.
+        Call this before an entry gets its position in a log, because it cannot be refused
+        afterwards. Votes, truncations, control entries and deletions bypass this check. The
+        reserves exist for them.
         """
         if self._failure is not None:
             raise self._failure
         journal, settings = self.journal, self.settings
-        # First of all: a full disk holds up the rest, and is what an operator must see to.
+        # Check this first. A full disk causes the other conditions, and needs an operator.
         self.space.check(size_bytes, essential=essential)
         pending = journal.pending_bytes + size_bytes
         if pending > settings.pending_bytes_max:
@@ -308,7 +311,7 @@ class NodeStore:
         self.space.appended(size_bytes)
 
     def changed(self, group_id: GroupId) -> None:
-        """Have the next checkpoint capture the group."""
+        """Mark the group to be captured by the next checkpoint."""
         self._checkpointer.changed(group_id)
 
     def completed(self, group_id: GroupId, sequence: WriteSequence) -> None:
@@ -316,8 +319,11 @@ class NodeStore:
         self._completed[group_id] = sequence
 
     def segments_written(self, group_id: GroupId, pending_bytes: int) -> None:
-        """Note how many appended bytes of the group are not in its files yet; have the oldest unwritten
-        logs written when they are many."""
+        """Record how many of the group's appended bytes are not in its files yet.
+
+        If the total of all groups exceeds `unwritten_bytes_max`, start writing the oldest unwritten
+        logs.
+        """
         self._unwritten_bytes += pending_bytes - self._unwritten.pop(group_id, 0)
         if pending_bytes:
             self._unwritten[group_id] = pending_bytes
@@ -338,25 +344,25 @@ class NodeStore:
         self._checkpointer.wrote(size_bytes)
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
-        """Run as a task of the store's."""
+        """Run `work` as a task that the store owns and awaits."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks[task] = None
         task.add_done_callback(self._task_done)
         return task
 
     def fail(self, error: StorageFailed) -> None:
-        """Stop everything, once: the disk failed."""
+        """Stop the whole store after a disk failure. Only the first call has an effect."""
         if self._failure is not None:
             return
         self._failure = error
         self._completed.clear()
-        self._checkpointer.request()  # It finds the failure and ends.
+        self._checkpointer.request()  # Its task sees the failure and exits.
         for log in self._all.values():
             log.fail(error)
         if self._listener is not None:
             self._listener.storage_failed(error)
 
-    # Inside.
+    # Private helpers.
 
     async def _start(self) -> None:
         self.unclean_start = await mark_running(self._disk)
@@ -421,8 +427,8 @@ class NodeStore:
         try:
             await self._disk.remove_tree(group_directory(group_id))
             await self._disk.sync_directory("groups")
-            # Who was reading may have opened a file after the log was closed; another replica of
-            # the group may come, and make files of the same names.
+            # A reader may have opened a file after the log was closed. Close it, because a later
+            # replica of the group may create files with the same names.
             files = self.segment_logs.resources.files
             await files.forget_directory(group_directory(group_id))
         except OSError as error:
@@ -435,7 +441,7 @@ class NodeStore:
         done.set_result(None)
 
     async def _remove_deleted(self, deleted: Mapping[GroupId, asyncio.Future[None]]) -> None:
-        """Go on with deletions that a crash interrupted."""
+        """Finish the deletions that a crash interrupted."""
         for group_id, done in deleted.items():
             try:
                 await self._remove_group(group_id)
@@ -443,7 +449,7 @@ class NodeStore:
                 self._deletion_ended(group_id, done)
 
     async def _remove_copies(self, log: GroupLog) -> None:
-        """Remove what an interrupted install left: the journal proves which copy counts."""
+        """Remove the leftovers of an interrupted install. The journal proves which copy is valid."""
         directory = group_directory(log.creation.group_id)
         names = await self._disk.list_directory(directory)
         for name in copies_beside(names, log.generation):
@@ -465,7 +471,7 @@ class NodeStore:
             self._listener.writes_completed(list(completed.items()))
 
     async def _to_its_end(self, work: Coroutine[None, None, None], name: str) -> None:
-        """Do what must not be left half done, though whoever waits for it may be cancelled."""
+        """Run `work` to completion, even if the caller is cancelled."""
         await asyncio.shield(self.spawn(work, name))
 
     def _task_done(self, task: asyncio.Task[None]) -> None:
@@ -474,5 +480,5 @@ class NodeStore:
             return
         error = task.exception()
         if error is not None:
-            # A defect: what the task left undone can not be told from a disk that failed.
+            # This is a bug. The task's unfinished work is as dangerous as a disk failure.
             self.fail(StorageFailed.caused_by(task.get_name(), error))

@@ -1,4 +1,4 @@
-"""Sizes and bounds of a node's store, in one place; tests and the simulator shrink them."""
+"""Defines the sizes and limits of a node's store. Tests and the simulator reduce them."""
 
 from __future__ import annotations
 
@@ -16,26 +16,27 @@ class StoreSettings:
 
     journal: JournalSettings = field(default_factory=JournalSettings)
     direct_bytes: int = 256 << 10
-    """An append of at least so many bytes goes straight to its segment file (docs/adr/0005)."""
+    """An append of at least this many bytes goes directly to its segment file (docs/adr/0005)."""
     pending_bytes_max: int = 64 * _MIB
-    """Bytes that wait for a flush; beyond, data is refused."""
+    """The limit on bytes that wait for a flush. Beyond it, data is refused."""
     segment_write_bytes: int = 256 << 10
-    """A log with so many unwritten bytes has them written to its segment file."""
+    """A log is written to its segment file when it has this many unwritten bytes."""
     unwritten_bytes_max: int = 32 * _MIB
-    """Of all logs together; beyond, the oldest unwritten logs are written, and at four times as
-    much data is refused."""
+    """The limit on the unwritten bytes of all logs together. Beyond it, the oldest unwritten logs
+    are written. At four times the limit, data is refused.
+    """
     checkpoint_bytes: int = 128 * _MIB
     """Bytes journalled, or sent straight to segments, after which a checkpoint begins."""
     checkpoint_interval_ms: float = 60_000
-    """A change is in a checkpoint no later than about this long after."""
+    """The approximate maximum delay between a change and the checkpoint that includes it."""
     checkpoint_parallel: int = 4
-    """Logs that are fsynced at the same time during a checkpoint."""
+    """The number of logs that a checkpoint fsyncs concurrently."""
     journal_reserve_bytes: int = 64 * _MIB
-    """Kept free in the journal for votes, truncations and control entries."""
+    """Journal space that is reserved for votes, truncations and control entries."""
     disk_reserve_bytes: int = 256 * _MIB
-    """Kept free on the disk for the same, for checkpoints and for deletions."""
+    """Disk space that is reserved for those frames, for checkpoints and for deletions."""
 
     @property
     def direct_bytes_effective(self) -> int:
-        """As `direct_bytes`, but never more than comfortably fits into a journal file."""
+        """`direct_bytes`, capped at a quarter of the largest journal frame."""
         return min(self.direct_bytes, self.journal.frame_bytes_max // 4)

@@ -1,12 +1,12 @@
-"""Judges a producer's batch whole before anything of it is stored.
+"""Validates a producer's whole batch before any of it is stored.
 
-One C call each for the checksum, the decompression and the parse; nothing is done per record, so
-of the records' numbering only the first and the last are looked at. What passes can be served to
-any client: it has the number of records it says, inflates to the size it says, and its checksum
-is the producer's.
+The checksum, the decompression and the parse take one C call each. No Python code runs per record,
+so only the numbering of the first and the last record is checked. A batch that passes can be served
+to any client: it has the stated number of records, it decompresses to the stated size, and its
+checksum is the producer's.
 
-Rejected: trusting producers' headers (a count that lies moves every later offset), and
-re-numbering records here (that is work per record, and breaks the producer's checksum).
+Producers' headers are not trusted, because a false count would shift every later offset. Records
+are not renumbered here, because that is per-record work and would break the producer's checksum.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ from streamlog.v1 import batch_pb2
 
 SEQUENCE_MAX: Final = 2**31 - 1
 TIMESTAMP_MS_MAX: Final = 2**62 - 1
-"""Absolute value: the difference of any two timestamps fits in the 64 bits of a record's delta."""
+"""The largest absolute timestamp. The difference of any two then fits in a record's 64-bit delta.
+"""
 
 _REFUSED_FLAGS: Final = (
     (APPEND_TIME, "append time is the topic's choice, not the producer's"),
@@ -53,7 +54,7 @@ _TIMESTAMPS: Final = "-2^62 + 1 to 2^62 - 1"
 
 
 class BatchValidator:
-    """Validates batches; keeps a decompressor for all of them."""
+    """Validates batches, and reuses one decompressor for all of them."""
 
     def __init__(self) -> None:
         self._decompressor = new_decompressor()
@@ -66,11 +67,14 @@ class BatchValidator:
         max_batch_bytes: int,
         from_gateway: bool = False,
     ) -> BatchDraft:
-        """The batch as a draft of a frame of this topic. `from_gateway`: a node made it of records
-        that it had parsed, so it is not inflated and parsed again.
+        """Validate the batch and return it as the draft of a frame of this topic.
 
-        Raises StreamlogError: BATCH_TOO_LARGE (payload above `max_batch_bytes`), CORRUPT_BATCH
-        (checksum), INVALID_BATCH (anything else; the message names value and range).
+        `from_gateway` means that a node built the batch from records that it had already parsed, so
+        it is not decompressed and parsed again.
+
+        Raises StreamlogError with BATCH_TOO_LARGE (the payload exceeds `max_batch_bytes`),
+        CORRUPT_BATCH (wrong checksum), or INVALID_BATCH (anything else; the message names the value
+        and its range).
         """
         payload = batch.payload
         check_size(payload, max_batch_bytes)
@@ -106,14 +110,14 @@ class BatchValidator:
                 f"records are numbered {first} to {last}, they must be numbered 0 to "
                 f"{draft.last_offset_delta}",
             )
-        # Subscribers get the payload as it is, and would take other fields for the node's own.
+        # Subscribers receive the payload unchanged, and would mistake extra fields for the node's.
         record_set.ClearField("records")
         if other_bytes := record_set.ByteSize():
             raise invalid("the size of the payload's fields beside records", other_bytes, "0")
 
 
 def check_size(payload: bytes, max_batch_bytes: int) -> None:
-    """Raises BATCH_TOO_LARGE."""
+    """Raise BATCH_TOO_LARGE if the payload exceeds `max_batch_bytes`."""
     if len(payload) > max_batch_bytes:
         raise StreamlogError(
             Reason.BATCH_TOO_LARGE,
@@ -159,5 +163,5 @@ def _check_ranges(draft: BatchDraft) -> None:
 
 
 def invalid(name: str, value: int, allowed: str) -> StreamlogError:
-    """The refusal of a batch for one of its numbers."""
+    """Return the INVALID_BATCH error for a field that is out of range."""
     return StreamlogError(Reason.INVALID_BATCH, f"{name} is {value}, it must be {allowed}")

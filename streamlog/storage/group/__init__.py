@@ -1,1 +1,1 @@
-"""One group's log as replication sees it: the order of its writes, its files, copies of it."""
+"""Implements one Raft group's log for replication: write ordering, file work and installs."""

@@ -1,12 +1,13 @@
-"""What a checkpoint keeps of a group: its state after one of its writes, with the files fsynced.
+"""Captures a Raft group for a checkpoint: its state after some write, with its files fsynced.
 
-The segment log answers a checkpoint with the end that it had at some moment of the call, while
-writes go on. The first write after which the log ended there tells which journal frames are
-covered; so the state after each write is kept for the time of the call. When a truncation came in
-between, the end does not tell the moment, and the capture is done again.
+Writes continue while the segment log is fsynced, and the segment log returns the end that it had at
+some moment during that call. The first write after which the log had that end determines which
+journal frames are covered. The state after each write is therefore kept for the duration of the
+call. If a truncation happens meanwhile, the end no longer identifies a moment, and the capture is
+repeated.
 
-Invariant: all that is covered is durable in the journal when `capture` returns: a checkpoint never
-runs ahead of the journal.
+Invariant: everything that is covered is durable in the journal when `capture` returns. A checkpoint
+never runs ahead of the journal.
 """
 
 from __future__ import annotations
@@ -32,18 +33,18 @@ from streamlog.storage.v1.storage_mapping import (
 
 @dataclass(frozen=True, slots=True)
 class CapturedGroup:
-    """A group as a checkpoint keeps it."""
+    """The state of a Raft group as a checkpoint stores it."""
 
     lsn: int
-    """Of the last journal frame that is covered."""
+    """The LSN of the last journal frame that is covered."""
     end: Offset
-    """Up to here the files are fsynced."""
+    """The offset up to which the segment files are fsynced."""
     message: bytes
     """A serialized GroupCheckpoint."""
 
 
 class GroupCapture:
-    """Captures one group."""
+    """Follows one Raft group's writes, so that it can capture a consistent state."""
 
     def __init__(
         self,
@@ -67,18 +68,18 @@ class GroupCapture:
         self._truncations = 0
 
     def wrote(self, write: Write) -> None:
-        """Note the group's newest write, which the state shows already."""
+        """Record the group's newest write. The group's state must already reflect it."""
         if self._history is not None:
             write.state = self._state()
             self._history.append(write)
         self._last_write = write
 
     def truncated(self) -> None:
-        """Have a capture that is under way done again."""
+        """Make a capture that is in progress start over."""
         self._truncations += 1
 
     async def capture(self) -> CapturedGroup:
-        """Fsync the files; what a checkpoint may now keep. Raises StorageFailed."""
+        """Fsync the files and return the state that a checkpoint may store. Raises StorageFailed."""
         while (captured := await self._files.run_alone(self._checkpoint_files)) is None:
             pass
         await self._queue.settled(self._queue.last_index)
@@ -91,11 +92,13 @@ class GroupCapture:
         return CapturedGroup(lsn, end, message.SerializeToString(deterministic=True))
 
     async def _checkpoint_files(self) -> tuple[SegmentCheckpoint | None, Write] | None:
-        """What is durable in the files, and the write that it is the state after; None when a
-        truncation came in between."""
+        """Fsync the files, and return their durable end and the write that produced it.
+
+        Return None if a truncation happened meanwhile.
+        """
         first = self._last_write
         if first.lsn:
-            # A copy: the write itself must not keep a state that a later capture would find.
+            # Copy the write, so that a later capture does not find this state on it.
             first = Write(None, (), lsn=first.lsn)
         first.state = self._state()
         self._history = history = [first]

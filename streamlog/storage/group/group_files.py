@@ -1,18 +1,18 @@
-"""One group's file work, a step at a time, off the way of the flushes.
+"""Runs one Raft group's work on its segment files, one step at a time, apart from journal flushes.
 
-All that touches the group's segment files goes through one task, which lives only while there is
-something to do, so that an idle group costs nothing. The order of its work:
+All of this work goes through one task. The task exists only while there is work, so an idle group
+costs nothing. It works in this order of priority:
 
-1. While a truncation is not durable in the journal, nothing: newer bytes must not be written over
-   older ones that may still count.
-2. Cut the files back to what the truncation left. Where they are damaged they do not tell the
-   place: what was found is reported, and repaired (or the log replaced) by jobs that may come
-   before.
-3. Large appends (the direct path): write, fsync, then their references go to the journal.
-4. Jobs that need the files alone: checkpoint, trim, install.
-5. Write what is pending, when it is much or somebody asked.
+1. While a truncation is not yet durable in the journal, do nothing. Newer bytes must not overwrite
+older ones that may still be valid.
+2. Cut the files back to the end that the truncation left. If they are damaged, the byte position
+cannot be found. The damage is then reported, and jobs that are allowed before a cut repair it or
+replace the log.
+3. Write and fsync large appends (the direct path), and then journal their references.
+4. Run jobs that need exclusive use of the files: checkpoint, trim and install.
+5. Write pending frames, if there are enough of them or a write was requested.
 
-Invariant: at most one call into the segment log that waits is under way.
+Invariant: at most one asynchronous call into the segment log is in progress.
 """
 
 from __future__ import annotations
@@ -33,13 +33,14 @@ from streamlog.storage.store_settings import StoreSettings
 ResultT = TypeVar("ResultT")
 
 REPAIRED_WITHIN_S: Final = 30.0
-"""Files that are damaged where they must be cut; after that the node stops. Until then what is
-appended stays in the journal, which no checkpoint shortens."""
+"""How long to wait for the repair of files that are damaged where they must be cut. After that the
+node stops. Until then, appended entries stay in the journal, and no checkpoint shortens it.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """A job, and the promise of its end."""
+    """A queued job, and the future for its result."""
 
     job: Callable[[], Awaitable[object]]
     before_cut: bool
@@ -47,7 +48,7 @@ class _Waiting:
 
 
 class LogHost(Protocol):
-    """What the store does for its logs."""
+    """The services that the store provides to its logs."""
 
     @property
     def journal(self) -> Journal: ...
@@ -59,8 +60,10 @@ class LogHost(Protocol):
     def segment_logs(self) -> SegmentLogs: ...
 
     def admit(self, size_bytes: int, *, essential: bool) -> None:
-        """Raises DiskFull or Overloaded when so much data can not be taken; `essential`: of a log
-        that goes on with a full disk."""
+        """Raise DiskFull or Overloaded if `size_bytes` of data cannot be accepted.
+
+        `essential` marks a log that must keep working on a full disk.
+        """
         ...
 
     def appended(self, size_bytes: int) -> None:
@@ -68,7 +71,7 @@ class LogHost(Protocol):
         ...
 
     def changed(self, group_id: GroupId) -> None:
-        """Have the next checkpoint capture the group."""
+        """Mark the group to be captured by the next checkpoint."""
         ...
 
     def completed(self, group_id: GroupId, sequence: WriteSequence) -> None:
@@ -84,7 +87,7 @@ class LogHost(Protocol):
         ...
 
     async def checkpoint_now(self) -> None:
-        """Take a checkpoint; durable when it returns. Raises StorageFailed."""
+        """Take a checkpoint, which is durable on return. Raises StorageFailed."""
         ...
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
@@ -92,12 +95,12 @@ class LogHost(Protocol):
         ...
 
     def fail(self, error: StorageFailed) -> None:
-        """Stop everything: the disk failed."""
+        """Stop the whole store after a disk failure."""
         ...
 
 
 class GroupFiles:
-    """Owns the segment log of one group, and the order of the work on it."""
+    """Owns the segment log of one Raft group, and serializes the work on it."""
 
     def __init__(
         self,
@@ -112,19 +115,19 @@ class GroupFiles:
         self._host = host
         self._write_bytes = write_bytes
         self.segments: SegmentLog | None = None
-        """Changed before any work, or in a job."""
+        """The segment log. It may be replaced only before any work begins, or within a job."""
         self._working = False
         self._jobs: list[_Waiting] = []
         self._job_came: asyncio.Future[None] | None = None
-        """Somebody waits for one that may come before a cut."""
+        """Wakes the task while it waits for a job that may run before a cut."""
         self._cut_failed_s: float | None = None
-        """Since when files that must be cut are damaged."""
+        """When a cut first failed because of damaged files."""
         self._truncations = 0
         self._write_wanted = False
         self._failure: StorageFailed | None = None
 
     def appended(self) -> None:
-        """Write frames that the segment log took, when they are many."""
+        """Note an append, and start writing if enough bytes are pending."""
         assert self.segments is not None
         pending = self.segments.pending_bytes
         self._host.segments_written(self._group_id, pending)
@@ -132,12 +135,12 @@ class GroupFiles:
             self.kick()
 
     def write_soon(self) -> None:
-        """Write what is pending, however little."""
+        """Start writing the pending frames, however few there are."""
         self._write_wanted = True
         self.kick()
 
     def truncated(self) -> Callable[[], None]:
-        """Hold file work back until a truncation is durable; returns what to call then."""
+        """Suspend file work for a truncation. Return the callback to call when it is durable."""
         self._truncations += 1
         return self._truncation_durable
 
@@ -147,7 +150,7 @@ class GroupFiles:
         self.kick()
 
     def kick(self) -> None:
-        """Begin to work if there is something to do."""
+        """Start the task if there is work and it is not running."""
         if self._working or self._failure is not None or not self._has_work():
             return
         self._working = True
@@ -156,10 +159,10 @@ class GroupFiles:
     async def run_alone(
         self, job: Callable[[], Awaitable[ResultT]], *, before_cut: bool = False
     ) -> ResultT:
-        """Run a job when the files are free; returns what it returns. `before_cut`: also when they
-        must be cut, and can not be. Raises what the job raises, and StorageFailed.
+        """Run a job with exclusive use of the files, and return its result.
 
-        A caller that is cancelled leaves the job to be carried out.
+        With `before_cut`, the job also runs while the files need a cut that is failing. The job
+        runs even if the caller is cancelled. Raises StorageFailed, or whatever the job raises.
         """
         if self._failure is not None:
             raise self._failure
@@ -170,7 +173,7 @@ class GroupFiles:
         return await done
 
     def fail(self, error: StorageFailed) -> None:
-        """Begin nothing any more."""
+        """Fail all queued jobs, and start no further work."""
         self._failure = error
         while self._jobs:
             done = self._jobs.pop(0).done
@@ -224,7 +227,10 @@ class GroupFiles:
         self._host.segments_written(self._group_id, segments.pending_bytes)
 
     async def _cut(self, segments: SegmentLog) -> None:
-        """Cut the files, or run a job that helps. Raises LogCorrupt when none comes in time."""
+        """Cut the files or, if they are damaged, run a job that may repair them.
+
+        Raises LogCorrupt if no such job arrives in time.
+        """
         try:
             await segments.cut_files()
         except LogCorrupt:
@@ -240,7 +246,7 @@ class GroupFiles:
             self._cut_failed_s = None
 
     async def _job_before_cut(self, deadline_s: float) -> _Waiting | None:
-        """One that may come before a cut; None when there was none by then, or the disk failed."""
+        """Wait for a job that may run before a cut. Return None on timeout or disk failure."""
         while self._failure is None:
             able = [] if self._truncations else [each for each in self._jobs if each.before_cut]
             if able:
@@ -273,7 +279,7 @@ class GroupFiles:
             if not done.done():
                 done.set_exception(failure)
             self._host.fail(failure)
-        except Exception as error:  # Whoever asked for the job gets it.
+        except Exception as error:  # The job's caller receives the error.
             if not done.done():
                 done.set_exception(error)
         else:

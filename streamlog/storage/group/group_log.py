@@ -1,15 +1,20 @@
-"""One group's log on this node: what replication sees of it.
+"""One Raft group's log on this node, as the replication layer sees it.
 
-Bytes and log state are the segment log's business, order and durability the write queue's, file
-work that of `group_files`, the moving of the start that of `log_start`, what checkpoints keep that
-of `group_capture`, snapshots that of `group_snapshot`; this class holds what is left (hard state,
-memberships, start) and ties them together. Every call that writes returns at once: durability is
-told to the store's listener.
+`GroupLog` holds the hard state, the memberships and the start, and combines these parts:
+- `segment_log` holds the bytes and the log state.
+- `write_queue` orders the writes and tracks their durability.
+- `group_files` runs the work on files.
+- `log_start` moves the start of the log.
+- `group_capture` captures the state for checkpoints.
+- `group_snapshot` stores the state machine's snapshot.
+
+Writes return immediately. The store's listener is notified when they are durable.
 
 Invariants:
-- `start <= end`; `memberships[0]` is the one in force at `start`, and the offsets ascend.
-- A log that is not there refuses every append and read, until a copy is installed.
-- A lost log takes no copy, and is lost until an operator gives up what it may have forgotten.
+- `start <= end`. `memberships[0]` is the membership in force at `start`, and the offsets ascend.
+- A log without segments refuses every append and read until a copy is installed.
+- A lost log (see `recovery`) accepts no copy. It stays lost until an operator accepts the loss of
+  whatever it may have forgotten.
 """
 
 from __future__ import annotations
@@ -66,7 +71,7 @@ NOTHING = LogPosition(Term(0), Offset(0))
 
 
 class GroupLog:
-    """Implements replication.log.ReplicaLog, and what the broker wants beside it."""
+    """Implements replication.log.ReplicaLog, plus the lookups that the broker needs."""
 
     def __init__(
         self,
@@ -77,7 +82,7 @@ class GroupLog:
         *,
         lsn: int,
     ) -> None:
-        """`state` and `segments` as created, recovered or installed; `lsn` covers them."""
+        """`state` and `segments` are newly created, recovered or installed. `lsn` covers them."""
         self._creation = creation
         self._host = host
         self._generation = state.generation
@@ -159,8 +164,10 @@ class GroupLog:
         return await self.segment_log.read(start, end, max_bytes)
 
     async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
-        """As `read`, but from the files, and as far as they were written: empty at the end of
-        that. For scrubbing."""
+        """Read like `read`, but only from the files. Scrubbing uses this.
+
+        The result is empty from the first frame that has not been written yet.
+        """
         return await self.segment_log.read_file(start, end, max_bytes)
 
     def log_state(self, end: Offset) -> bytes:
@@ -170,7 +177,7 @@ class GroupLog:
 
     @property
     def segment_log(self) -> SegmentLog:
-        """The files. Raises LogCorrupt while a snapshot install is awaited."""
+        """The segment log. Raises LogCorrupt while the replica waits for a snapshot install."""
         if self._segments is None:
             raise LogCorrupt(
                 self._creation.group_id, "the log", "damaged; waits for a copy from a peer"
@@ -179,54 +186,62 @@ class GroupLog:
 
     @property
     def data_end(self) -> int:
-        """Offset after the last data record, control entries not counted."""
+        """The offset after the last data record. Control entries do not count."""
         return self.segment_log.state.data_end
 
     def data_end_before_nowait(self, offset: Offset) -> int | None:
-        """`data_end` of the prefix up to a batch boundary; None when memory does not say."""
+        """Return `data_end` of the prefix up to a batch boundary, or None if that needs a read."""
         log = self.segment_log
         if log.state.exact and log.state.data_end <= offset:
             return log.state.data_end
         return log.tail.data_end_before(offset)
 
     async def data_end_before(self, offset: Offset) -> int:
-        """The same from the files. Raises LogCorrupt, OffsetOutOfRange, OSError."""
+        """Return `data_end` of the prefix up to a batch boundary, reading the files if necessary.
+
+        Raises LogCorrupt, OffsetOutOfRange or OSError.
+        """
         state, _ = await self.segment_log.state_at(offset)
         return state.data_end
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all segments."""
+        """The total size of all segments."""
         return self._segments.size_bytes if self._segments is not None else 0
 
     @property
     def segment_count(self) -> int:
-        """Segment files."""
         return len(self._segments.segments) if self._segments is not None else 0
 
     def check_sequence(
         self, producer_id: int, epoch: int, base_sequence: int, count: int
     ) -> Fresh | Duplicate:
-        """Judge a batch of an idempotent producer. Raises StreamlogError."""
+        """Check the sequence number of an idempotent producer's batch. Raises StreamlogError."""
         return self.segment_log.state.check_sequence(producer_id, epoch, base_sequence, count)
 
     async def offset_for_timestamp(
         self, timestamp_ms: int, start: Offset
     ) -> tuple[Offset, int] | None:
-        """First offset from `start` on, where a batch begins, whose timestamp is at or after, with
-        it; None when all are before."""
+        """Return the offset and timestamp of the first record at or after `timestamp_ms`.
+
+        The search begins at `start`, which must be a batch boundary. Return None if all records are
+        earlier.
+        """
         return await find_timestamp(self.segment_log, timestamp_ms, start)
 
     async def record_at(self, offset: Offset, end: Offset) -> tuple[Offset, int] | None:
-        """First record of [offset, end) and its timestamp; None when there is none."""
+        """Return the offset and timestamp of the first record in [offset, end), or None."""
         return await find_record(self.segment_log, offset, end)
 
     # Writes.
 
     def check_room(self, size_bytes: int) -> None:
-        """Raises DiskFull or Overloaded when `append` of so many data bytes would; ask before
-        the entry is given its place."""
-        # What snapshots keep short can not fill the disk, and is what makes room: topics are deleted.
+        """Raise DiskFull or Overloaded if `size_bytes` of data cannot be appended.
+
+        Call this before the entry is given its position in the log.
+        """
+        # A log that snapshots keep short cannot fill the disk. It is also needed to free space,
+        # because deleting a topic writes to the metadata log.
         self._host.admit(size_bytes, essential=self._creation.freed_by_snapshots)
 
     def append(
@@ -288,7 +303,7 @@ class GroupLog:
         self._journal(FrameKind.HARD_STATE, content, write)
 
     def log_start_committed(self, start: Offset) -> None:
-        """Move `start` when a checkpoint holds what lies below."""
+        """Move the log's start to `start` once a checkpoint covers everything below it."""
         if self._segments is not None and start > self._start.wanted.end:
             self._want_start(start)
 
@@ -296,7 +311,7 @@ class GroupLog:
         segments = self.segment_log
         await self._snapshot.save(self._generation, through, data)
         if self._segments is not segments:
-            return  # A copy took the log's place meanwhile, and came with a newer snapshot.
+            return  # An install replaced the log meanwhile, with a newer snapshot.
         self._snapshot.replaced()
         bases = [segment.base for segment in segments.segments]
         start = Offset(max((base for base in bases if base <= through.end), default=0))
@@ -306,7 +321,7 @@ class GroupLog:
             await self._start.apply()
 
     async def load_snapshot(self) -> tuple[LogPosition, bytes] | None:
-        """As the log needs it; see `snapshot_file.load_below`."""
+        """Load the snapshot that the log's start requires. See `snapshot_file.load_below`."""
         while True:
             segments, start = self._segments, self._start.wanted.end
             try:
@@ -319,7 +334,7 @@ class GroupLog:
             else:
                 if self._segments is segments:
                     return loaded
-            # A copy took the place of both meanwhile: read its own.
+            # An install replaced the log and its snapshot meanwhile. Read the new snapshot.
 
     async def begin_install(
         self,
@@ -357,11 +372,11 @@ class GroupLog:
         return self._host.spawn(self._host.checkpoint_now(), name)
 
     async def repair(self, start: Offset, fetch: FetchCopy) -> bool:
-        """Replace the segment that begins at `start` by a copy of its committed range; False: it
-        is not part of the log any more.
+        """Replace the segment that begins at `start` with a copy of its committed range.
 
-        Raises LogCorrupt when the copy is not of this range, StorageFailed, and what `fetch`
-        raises; the file is as it was then.
+        Return False if the segment is no longer part of the log. Raises LogCorrupt if the copy does
+        not match the range, StorageFailed, or whatever `fetch` raises. The file is unchanged in
+        those cases.
         """
         segments, damage = self.segment_log, self._damage
         group_id = self._creation.group_id
@@ -378,28 +393,28 @@ class GroupLog:
 
         replaced = await self._files.run_alone(replace, before_cut=True)
         damage.close(group_id, start, repaired=replaced)
-        self._start.apply_soon()  # It may be this that it waited for.
+        self._start.apply_soon()  # Moving the start may have waited for this repair.
         return replaced
 
     # For the store.
 
     @property
     def generation(self) -> int:
-        """Number of the directory that holds the segments."""
+        """The number of the directory that holds the segments."""
         return self._generation
 
     async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Offset:
-        """See SegmentLog.retained_from; the log's start when there is nothing on disk."""
+        """Return the first offset that retention keeps, or the log's start if it has no segments."""
         if self._segments is None:
             return self.start.end
         return await self._segments.retained_from(policy, now_ms)
 
     async def capture(self) -> CapturedGroup:
-        """What a checkpoint may keep of the group now; see `group_capture`."""
+        """Capture the group's state for a checkpoint. See `group_capture`."""
         return await self._capture.capture()
 
     def checkpointed(self, captured: CapturedGroup) -> None:
-        """Let the start follow: the checkpoint that holds what was captured is durable."""
+        """Note that the checkpoint with this capture is durable, so that the start may move."""
         self._start.checkpointed(captured.end)
 
     def created(self) -> None:
@@ -408,16 +423,16 @@ class GroupLog:
         self._journal(FrameKind.CREATED, content)
 
     async def delete(self) -> None:
-        """Journal the deletion; durable when it returns. Raises StorageFailed."""
+        """Journal the deletion, which is durable on return. Raises StorageFailed."""
         self._journal(FrameKind.DELETED, b"")
         await self.settled()
 
     def write_soon(self) -> None:
-        """Write what is pending to the segment files."""
+        """Start writing the pending frames to the segment files."""
         self._files.write_soon()
 
     async def settled(self) -> None:
-        """Return when every write so far is durable. Raises StorageFailed."""
+        """Wait until every write so far is durable. Raises StorageFailed."""
         await self._queue.settled(self._queue.last_index)
 
     async def close(self) -> None:
@@ -426,7 +441,7 @@ class GroupLog:
             await self._segments.close()
 
     async def close_alone(self) -> None:
-        """Close the files when no work on them is under way: the group is being deleted."""
+        """Close the files of a group that is being deleted, once no work on them is in progress."""
 
         async def job() -> None:
             await self.close()
@@ -435,11 +450,11 @@ class GroupLog:
         await self._files.run_alone(job, before_cut=True)
 
     def fail(self, error: StorageFailed) -> None:
-        """Have everything afterwards raise: the disk failed."""
+        """Make all later writes and file work raise `error`."""
         self._queue.fail(error)
         self._files.fail(error)
 
-    # Inside.
+    # Private helpers.
 
     def _journal(
         self,
@@ -486,7 +501,7 @@ class GroupLog:
         self._memberships = rebase_memberships(self._memberships, self.start.end)
 
     async def _take_over(self, message: storage_pb2.InstalledLog, segments: SegmentLog) -> None:
-        """Use the copy in the place of the log: in memory, then in the journal."""
+        """Replace the log with the installed copy, first in memory and then in the journal."""
         group_id, disk = self._creation.group_id, self._host.segment_logs.disk
         old_generation = self._generation
 

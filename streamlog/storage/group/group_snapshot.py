@@ -1,7 +1,7 @@
-"""The snapshot of one group's state machine: saved, read back, and reported when it is damaged.
+"""Saves and loads the snapshot of one Raft group's state machine, and reports damage to it.
 
-Each copy of the log has a file of its own (`snapshot_file`), so every call says of which one; what
-a copy means that takes the log's place meanwhile is the caller's to judge.
+Each generation of the log has its own snapshot file (`snapshot_file`), so every call names a
+generation. The caller must handle an install that replaces the log during a call.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from streamlog.storage.segments.segment_logs import snapshot_path
 
 
 class GroupSnapshot:
-    """Files of snapshots of one group."""
+    """Gives access to the snapshot files of one Raft group."""
 
     def __init__(self, creation: GroupCreation, host: LogHost) -> None:
         self._creation = creation
         self._host = host
 
     async def save(self, generation: int, through: LogPosition, data: bytes) -> None:
-        """Replace it; durable when it returns. Raises DiskFull, StorageFailed."""
+        """Replace the snapshot, which is durable on return. Raises DiskFull or StorageFailed."""
         disk, path, identity = self._place(generation)
         try:
             if await disk.free_bytes() < len(data):
@@ -34,8 +34,10 @@ class GroupSnapshot:
             raise self._failed("saving a snapshot", error) from error
 
     async def load(self, generation: int, start: Offset) -> tuple[LogPosition, bytes] | None:
-        """As a log needs it that begins at `start`; see `snapshot_file.load_below`. Raises
-        LogCorrupt, StorageFailed."""
+        """Load the snapshot for a log that begins at `start`. See `snapshot_file.load_below`.
+
+        Raises LogCorrupt or StorageFailed.
+        """
         disk, path, identity = self._place(generation)
         freed = self._creation.freed_by_snapshots
         try:
@@ -46,7 +48,7 @@ class GroupSnapshot:
             raise self._failed("reading a snapshot", error) from error
 
     def damaged(self, start: Offset, error: LogCorrupt) -> None:
-        """Report that what lies below `start` is not here."""
+        """Report that the state below `start` is unavailable."""
         self._host.segment_logs.resources.damage.report(
             DamagedRange(
                 self._creation.group_id,
@@ -59,7 +61,7 @@ class GroupSnapshot:
         )
 
     def replaced(self) -> None:
-        """Close the report: another snapshot was saved, or came with a copy of the log."""
+        """Close the damage report, because a new snapshot was saved or installed."""
         self._host.segment_logs.resources.damage.close(
             self._creation.group_id, Offset(0), repaired=True, of_snapshot=True
         )

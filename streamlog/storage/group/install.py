@@ -1,11 +1,15 @@
-"""A snapshot install of a log, received beside the log that it replaces.
+"""Receives a snapshot install: a copy of a log, staged next to the log that it replaces.
 
-The order that no crash may break: the copy's bytes are fsynced in a staging directory, it is
-renamed to the next generation, the group's directory is fsynced, the frame `Installed` becomes
-durable in the journal. Before that frame the old log counts, after it the new one; what the
-other directory holds is removed, because the journal proves which one counts.
+Crash safety depends on this order:
+1. The copy's bytes are fsynced in a staging directory.
+2. That directory is renamed to the next generation.
+3. The Raft group's directory is fsynced.
+4. The INSTALLED frame becomes durable in the journal.
 
-Invariant: only whole, checked frames that connect are taken.
+The old log is valid before that frame, and the new one after it. The other directory can be
+removed, because the journal proves which one is valid.
+
+Invariant: only complete, checked and contiguous frames are accepted.
 """
 
 from __future__ import annotations
@@ -41,12 +45,12 @@ from streamlog.storage.v1.storage_mapping import log_position_to_proto, segment_
 _WRITE_BYTES: Final = 1 << 20
 
 TakeOver = Callable[[storage_pb2.InstalledLog, SegmentLog], Awaitable[None]]
-"""Journal the frame and use the copy; returns when that is durable."""
+"""Switches to the copy and journals the INSTALLED frame. It returns when that is durable."""
 
 
 @dataclass(eq=False)
 class StagedInstall:
-    """Implements replication.log.LogInstaller; made by `begin_install`."""
+    """Implements replication.log.LogInstaller. `begin_install` creates it."""
 
     logs: SegmentLogs
     creation: GroupCreation
@@ -139,8 +143,10 @@ async def begin_install(
     snapshot: bytes | None,
     take_over: TakeOver,
 ) -> StagedInstall:
-    """Make the staging directory; an earlier try in it is removed. Raises LogCorrupt,
-    StorageFailed."""
+    """Create the staging directory, and remove any earlier attempt.
+
+    Raises LogCorrupt or StorageFailed.
+    """
     directory = staging_directory(creation.group_id, generation)
     try:
         # An earlier copy that could not be read back left its files open.
@@ -158,6 +164,6 @@ async def begin_install(
 
 
 async def remove_file(disk: Disk, path: str) -> None:
-    """Remove a file; nothing happens when there is none. Raises OSError."""
+    """Remove a file if it exists. Raises OSError."""
     with contextlib.suppress(FileNotFoundError):
         await disk.remove(path)

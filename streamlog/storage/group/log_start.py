@@ -1,11 +1,11 @@
-"""How a log's start moves up without recovery ever looking for a file that was removed.
+"""Advances the start of a log in such a way that recovery never needs a removed file.
 
-1. A start is wanted (a committed control entry, or a snapshot): it is journalled.
-2. That frame is durable, and a durable checkpoint holds everything below the start.
-3. The segment log moves its start and removes whole segments below.
+1. A committed control entry or a snapshot requests a new start, which is journalled.
+2. That frame becomes durable, and a durable checkpoint covers everything below the new start.
+3. The segment log moves its start and removes the whole segments below it.
 
-Truncations lower what the checkpoint is known to hold. Until step 3 the log begins where it did:
-what lies between may still be read.
+A truncation lowers the end that the checkpoint is known to cover. The log keeps its old start until
+step 3, so the entries between the two starts can still be read.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from streamlog.storage.group.group_files import GroupFiles, LogHost
 
 
 class LogStart:
-    """The start of one log: where it is wanted, and whether it may move there."""
+    """Tracks the requested start of one log, and moves the start there when that is safe."""
 
     def __init__(
         self,
@@ -29,7 +29,7 @@ class LogStart:
         on_moved: Callable[[], None],
     ) -> None:
         self.wanted = wanted
-        """As journalled; the segment log's own start follows."""
+        """The start as journalled. The segment log's own start follows later."""
         self._group_id = group_id
         self._files = files
         self._host = host
@@ -38,11 +38,11 @@ class LogStart:
         end = files.segments.end.end if files.segments is not None else Offset(0)
         self._checkpointed_end = end
         self._captured_end = end
-        """As `_checkpointed_end`, of the checkpoint that is being taken."""
+        """Like `_checkpointed_end`, but for the checkpoint in progress."""
         self._applying = False
 
     def want(self, start: LogPosition) -> Callable[[], None]:
-        """Move to `start` in time; returns what to call when the journal has it."""
+        """Request a new start. Return the callback to call when its journal frame is durable."""
         self.wanted = start
         self._journalled = False
 
@@ -62,12 +62,12 @@ class LogStart:
         self._captured_end = end
 
     def checkpointed(self, end: Offset) -> None:
-        """Move the start, if that checkpoint, durable now, lets it."""
+        """Note that the checkpoint is durable up to `end`, and move the start if that allows it."""
         self._checkpointed_end = min(end, self._captured_end)
         self.apply_soon()
 
     def replaced(self, start: LogPosition, end: Offset) -> None:
-        """Begin anew with an installed log, fsynced up to `end`."""
+        """Reset the state for an installed log that is fsynced up to `end`."""
         self.wanted = start
         self._journalled = True
         self._checkpointed_end = self._captured_end = end
@@ -96,7 +96,7 @@ class LogStart:
         try:
             await self._files.run_alone(job)
         except (StorageFailed, LogCorrupt):
-            return  # Told already, by whoever found it; damage is repaired, and this tried again.
+            return  # The error was already reported. The move is retried after a repair.
 
     def _may_move(self) -> bool:
         segments = self._files.segments

@@ -1,15 +1,15 @@
-"""The order of one group's writes between the call and the disk.
+"""Keeps one Raft group's writes in order on their way to the disk.
 
-Small writes go to the journal at once. A large append goes straight to its segment file first (the
-direct path); until that file is fsynced, the group's later writes wait here, because durability
-within a group is a prefix. Other groups do not wait.
+Small writes go to the journal immediately. A large append is first written directly to its segment
+file (the direct path). The group's later writes wait here until that file is fsynced, because a
+group's writes must become durable in order. Other groups do not wait.
 
-A truncation that cuts direct appends which are not yet in the journal turns what is left of them
-into ordinary journal appends: their segment bytes may be overwritten soon, so no reference to
-them may be written, and the truncation must not wait for a disk write either.
+A truncation can cut direct appends that are not yet in the journal. Their remaining entries then
+become ordinary journal appends. Their bytes in the segment may soon be overwritten, so no reference
+to them may be journalled, and the truncation must not wait for a disk write either.
 
 Invariants:
-- Frames of a group are enqueued in the order in which `submit` was called.
+- A group's frames are enqueued in the order in which `submit` was called.
 - `durable_index` is the index of a write below which everything is durable.
 """
 
@@ -52,7 +52,7 @@ from streamlog.storage.v1.storage_mapping import log_position_to_proto
 
 @dataclass(frozen=True, slots=True)
 class GroupState:
-    """What a group is after one of its writes; what a checkpoint keeps of it."""
+    """The state of a Raft group after one of its writes, which a checkpoint stores."""
 
     generation: int
     start: LogPosition
@@ -62,7 +62,7 @@ class GroupState:
     terms: tuple[tuple[Term, Offset], ...] = ()
     log_starts: LogStartsAt = ()
     lost: bool = False
-    """What the replica promised may be forgotten."""
+    """Whether the replica may have forgotten a vote or an acknowledged entry."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,16 +80,16 @@ class Write:
     """One write of a group."""
 
     sequence: WriteSequence | None
-    """None: nobody waits for its completion."""
+    """The number under which completion is reported, or None if nobody waits for it."""
     frames: Sequence[PendingFrame]
     direct: DirectAppend | None = None
-    """Set while the bytes are not known to be in the segment file; `frames` is empty then."""
+    """Set until the bytes are known to be in the segment file. Until then `frames` is empty."""
     on_durable: Callable[[], None] | None = None
     index: int = 0
     lsn: int = 0
-    """Of its last frame; 0 until it is durable."""
+    """The LSN of the write's last frame, or 0 until it is durable."""
     state: GroupState | None = None
-    """The state after it; kept only while a checkpoint of the group is being taken."""
+    """The group's state after this write. It is kept only while the group is being captured."""
 
 
 def append_frames(
@@ -99,7 +99,7 @@ def append_frames(
     begin: LogPosition,
     frame_bytes_max: int,
 ) -> list[PendingFrame]:
-    """Journal frames that hold the entries: one, or several when one would be too large."""
+    """Pack the entries into one journal frame, or into several if one would be too large."""
     pending: list[PendingFrame] = []
     first, size, before, configures = 0, APPEND_PREFIX_BYTES, begin, False
     for stop, entry in enumerate(entries, start=1):
@@ -115,7 +115,7 @@ def append_frames(
 
 
 def reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
-    """The journal frame that stands for a large append whose bytes are fsynced."""
+    """Build the journal frame that refers to a large append whose bytes are fsynced."""
     crc = 0
     for frame in direct.frames:
         crc = google_crc32c.extend(crc, frame)
@@ -136,7 +136,7 @@ def reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
 
 
 class WriteQueue:
-    """Orders one group's writes."""
+    """Passes one Raft group's writes to the journal in order, and reports their completion."""
 
     def __init__(
         self,
@@ -158,7 +158,7 @@ class WriteQueue:
         self.durable_index = 0
 
     def submit(self, write: Write) -> None:
-        """Take a write. Raises StorageFailed."""
+        """Queue a write. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
         self.last_index += 1
@@ -169,13 +169,13 @@ class WriteQueue:
             self._enqueue(write)
 
     def direct_appends(self) -> list[Write]:
-        """Those that are not in their segment files yet, in order."""
+        """Return the direct appends that are not yet in their segment files, in order."""
         return [write for write in self._waiting if write.direct is not None]
 
     def direct_written(self, covered: Sequence[Write]) -> None:
-        """Journal the references of appends whose bytes are fsynced, and what waited for them.
+        """Journal the references to fsynced direct appends, and the writes that waited for them.
 
-        Those that a truncation turned into journal appends meanwhile are passed over.
+        Appends that a truncation has meanwhile turned into journal appends get no reference.
         """
         for write in covered:
             if write.direct is not None:
@@ -184,12 +184,12 @@ class WriteQueue:
         self._release()
 
     def cut(self, end: Offset) -> None:
-        """Truncate what waits to `end`; no direct append waits any longer."""
+        """Truncate the waiting writes at `end`. Afterwards no direct append is waiting."""
         clipped = False
         for write in self._waiting:
             direct = write.direct
             if direct is None:
-                # Appends after one that lost its tail lie above the cut altogether.
+                # Appends that follow a truncated one are entirely above the cut.
                 if clipped and write.frames[0].kind is FrameKind.APPEND:
                     write.frames = ()
                 continue
@@ -207,7 +207,7 @@ class WriteQueue:
         self._release()
 
     async def settled(self, index: int) -> None:
-        """Return when that write is durable. Raises StorageFailed."""
+        """Wait until the write with this index is durable. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
         if self.durable_index >= index:
@@ -217,7 +217,7 @@ class WriteQueue:
         await done
 
     def fail(self, error: StorageFailed) -> None:
-        """Fail whoever waits: nothing will complete any more."""
+        """Fail all waiters and all later writes."""
         self._failure = error
         while self._settling:
             _, done = self._settling.pop(0)
@@ -230,8 +230,8 @@ class WriteQueue:
             if write.frames:
                 self._enqueue(write)
             else:
-                # A truncation left nothing of the append: it completes with what came before,
-                # and its caller hears of it with the truncation.
+                # A truncation removed the whole append. It takes the LSN of the previous write,
+                # and its completion is reported together with that of the truncation.
                 self._skipped.append((self._last_enqueued, write))
 
     def _enqueue(self, write: Write) -> None:
@@ -243,7 +243,7 @@ class WriteQueue:
 
     def _durable(self, write: Write, lsn: int) -> None:
         write.lsn = lsn
-        write.frames = ()  # A log keeps its last write; not its bytes.
+        write.frames = ()  # The log keeps its last write, so release the bytes.
         self.durable_index = write.index
         for before, skipped in self._skipped:
             skipped.lsn = before.lsn if before is not None else 0

@@ -1,5 +1,5 @@
-"""The node's journal: one sequential file for the writes of every group.
+"""The node's journal: one sequential write-ahead log for the writes of all Raft groups.
 
-`frame` is the format, `journal_file` one file of fixed size, `journal` appends and flushes,
-`scan` reads what a crash left.
+`frame` defines the format, `journal_file` manages one file of fixed size, and `journal` appends and
+flushes. `scan` reads the journal back after a restart.
 """

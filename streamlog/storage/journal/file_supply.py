@@ -1,15 +1,18 @@
-"""Which journal files there are, and the next one, made before it is needed.
+"""Tracks the journal's files, and prepares the next one before it is needed.
 
-A file is in one of four states: *live* (it may hold frames that a checkpoint does not cover; the
-last of them is written to), *free* (released, to be recycled), the *spare* (ready for use), or
-being made into the spare.
+A file is in one of four states:
+- live: it may hold frames that no checkpoint covers. The last live file is being written.
+- free: it was released and can be recycled.
+- being prepared as the spare.
+- spare: it is ready for use.
 
 Invariants:
-- Live files ascend by sequence, and by their first LSN. No sequence is left out: one that is
-  missing at a start was lost.
+- Live files ascend by sequence number and by first LSN. No sequence number is skipped, so one that
+  is missing at startup was lost.
 - A file becomes free only through `release_below`.
-- Beyond `files_max` a file is made only when a flush waits for it. Data is refused long before
-  (`Journal.free_bytes`), so what waits then are votes and their like; a full disk fails nothing.
+- Beyond `files_max`, a file is created only when a flush waits for it. Data is refused long before
+  that (`Journal.free_bytes`), so only votes and similar frames wait. A full disk fails none of
+  them.
 - Released files beyond `files_max` are removed.
 """
 
@@ -30,7 +33,8 @@ from streamlog.storage.journal.journal_file import OpenJournalFile
 class _LiveFile:
     sequence: int
     first_lsn: int
-    """LSN of the first frame that is or will be in it; 0 for files of an earlier process."""
+    """The LSN of the file's first frame, written or not. It is 0 for files of an earlier process.
+    """
 
 
 class FileSupply:
@@ -46,8 +50,9 @@ class FileSupply:
         on_failed: Callable[[Exception], None],
         may_grow: Callable[[], bool],
     ) -> None:
-        """`on_failed` hears when a file can not be made for another reason than space; `may_grow`: one
-        may be made before a flush waits for it."""
+        """`on_failed` is called if creating a file fails for any reason but lack of space.
+        `may_grow` returns whether a new file may be created before a flush waits for it.
+        """
         self._disk = disk
         self._journal_id = journal_id
         self._file_bytes = file_bytes
@@ -69,12 +74,14 @@ class FileSupply:
     async def open(
         self, old_sequences: Sequence[int], released_below: int, next_lsn: int
     ) -> OpenJournalFile:
-        """Make the first file after those of earlier processes, of one that was released if there is
-        any. Raises OSError."""
+        """Create this process's first file, by recycling a released one if possible.
+
+        Raises OSError.
+        """
         await self._disk.make_directory(journal_file.DIRECTORY)
         await self._disk.sync_directory("")
-        # Of a process that was killed, the newest name may be in the page cache only; the next one
-        # must not outlive it.
+        # If the previous process was killed, its newest file name may exist only in the page
+        # cache. That name must be durable before the next one is.
         await self._disk.sync_directory(journal_file.DIRECTORY)
         self._free = [sequence for sequence in old_sequences if sequence < released_below]
         self._live = [
@@ -88,17 +95,17 @@ class FileSupply:
             except OSError as error:
                 if error.errno not in NO_SPACE:
                     raise
-                await asyncio.sleep(PAUSE_S)  # Without it there is nothing to start with.
+                await asyncio.sleep(PAUSE_S)  # The node cannot start without this file.
         self._live.append(_LiveFile(first.sequence, next_lsn))
         return first
 
     def begin(self) -> None:
-        """Make spares from now on."""
+        """Start preparing spare files."""
         self._running = True
         self._prepare()
 
     async def next_file(self, next_lsn: int) -> OpenJournalFile:
-        """The file for the frames from `next_lsn` on; waits for it. Raises OSError."""
+        """Return the file for the frames from `next_lsn` on, once it is ready. Raises OSError."""
         if self._spare is None:
             self.stalls += 1
             self._awaited = True
@@ -115,7 +122,7 @@ class FileSupply:
         return following
 
     async def close(self) -> None:
-        """Make no more; close the spare. Raises OSError."""
+        """Stop preparing files and close the spare. Raises OSError."""
         self._running = False
         if self._preparing is not None:
             await asyncio.wait([self._preparing])
@@ -125,16 +132,16 @@ class FileSupply:
 
     @property
     def live_count(self) -> int:
-        """Files that no checkpoint has released."""
+        """The number of files that no checkpoint has released."""
         return len(self._live)
 
     @property
     def unused_count(self) -> int:
-        """Files that may still be taken into use before one is released."""
+        """The number of files that can still become live before one must be released."""
         return max(0, self._files_max - len(self._live))
 
     def file_holding(self, lsn: int) -> int:
-        """Sequence of the file that holds (or will hold) the frame."""
+        """Return the sequence number of the file that holds, or will hold, the frame."""
         found = self._live[0].sequence
         for live in self._live:
             if live.first_lsn <= lsn:
@@ -142,18 +149,18 @@ class FileSupply:
         return found
 
     def first_lsn_of(self, sequence: int) -> int:
-        """LSN of the first frame that is or will be in a live file of this process."""
+        """Return the LSN of the first frame, written or not, of a live file of this process."""
         return next(live.first_lsn for live in self._live if live.sequence == sequence)
 
     def release_below(self, sequence: int) -> None:
-        """Release the files below to be recycled; the one that is written to stays."""
+        """Release the files below `sequence` for recycling, except the one being written."""
         while len(self._live) > 1 and self._live[0].sequence < sequence:
             self._free.append(self._live.pop(0).sequence)
         self._prepare()
 
     @property
     def _surplus(self) -> int:
-        """Released files that are not to be used again."""
+        """The number of released files that must be removed instead of recycled."""
         others = len(self._live) + (self._spare is not None)
         return min(len(self._free), others + len(self._free) - self._files_max)
 
@@ -164,7 +171,7 @@ class FileSupply:
         return bool(self._free) or self._awaited or (self.unused_count > 0 and self._may_grow())
 
     def _prepare(self) -> None:
-        """Begin to remove what is too much and to make the spare, if that is to be done now."""
+        """Start removing surplus files and preparing the spare, if either is needed."""
         if not self._running or self._failure is not None:
             return
         if self._preparing is not None and not self._preparing.done():

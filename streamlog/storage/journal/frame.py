@@ -1,15 +1,17 @@
-"""The bytes of a journal frame and of a journal file's header block.
+"""Encodes and decodes journal frames and the header block of a journal file.
 
-A journal file is a row of 4 KiB blocks. Block 0 is the header; every flush starts on a fresh block
-with a MARK frame, goes on with the frames of the flush, and ends in zeros up to the next block.
-docs/internals/formats-journal.md has the tables. A frame's checksum covers the journal id, the file sequence and
-the frame; so a frame of the file's earlier life, of another file or of another node never passes, and
-since each frame names the checksum of the one before, no frame passes after a different one.
+A journal file is a sequence of 4 KiB blocks. Block 0 is the header. Every flush starts on a fresh
+block with a MARK frame, continues with its other frames, and is padded with zeros to the next
+block. docs/internals/formats-journal.md has the byte tables.
 
-Crash: an unfinished flush leaves any mix of its sectors; the checksum chain ends at the first
-frame that is not whole, and nothing after it was reported durable, because the next flush begins
-only when the one before is on the disk. Every MARK says so: the LSN up to which everything was
-durable when it was written.
+A frame's checksum covers the journal id, the file's sequence number and the frame. A frame from
+before the file was recycled, from another file or from another node therefore never passes. Each
+frame also contains the checksum of its predecessor, so it never passes after a different frame.
+
+A crash during a flush can leave any mix of the flush's sectors. The checksum chain then ends at the
+first incomplete frame. Nothing after that frame was reported durable, because a flush begins only
+when the previous one is on the disk. Every MARK records the LSN up to which everything was durable
+when it was written.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ MARK_FRAME_BYTES: Final = FRAME_HEADER_BYTES + _MARK.size
 
 
 class FrameKind(IntEnum):
-    """What a frame tells."""
+    """The type of a journal frame."""
 
     APPEND = 1
     TRUNCATE = 2
@@ -71,7 +73,7 @@ class FrameHeader:
 
     @property
     def total_bytes(self) -> int:
-        """Header and content."""
+        """The size of the header plus the content."""
         return FRAME_HEADER_BYTES + self.length
 
 
@@ -82,12 +84,12 @@ class Mark:
     durable_lsn: int
     flush_bytes: int
     frame_count: int
-    """Frames after the MARK."""
+    """The number of frames in the flush after the MARK."""
 
 
 @value_object
 class AppendHead:
-    """What an APPEND frame says of its entries."""
+    """The prefix of an APPEND frame's content, which describes its entries."""
 
     base: int
     end: int
@@ -97,12 +99,12 @@ class AppendHead:
 
 
 def padded(size_bytes: int) -> int:
-    """Rounded up to whole blocks."""
+    """Round a size up to whole blocks."""
     return -(-size_bytes // BLOCK_BYTES) * BLOCK_BYTES
 
 
 def salt(journal_id: int, file_sequence: int) -> int:
-    """Checksum state that every frame of one life of one file starts from."""
+    """Return the initial checksum for the frames of a file. It changes when the file is recycled."""
     return int(google_crc32c.value(_SALT.pack(journal_id.to_bytes(16, "big"), file_sequence)))
 
 
@@ -115,7 +117,7 @@ def encode_frame(
     lsn: int,
     group_id: int,
 ) -> tuple[bytes, int]:
-    """The header of a frame with this content, and its checksum."""
+    """Return the header and the checksum of a frame with this content."""
     length = sum(map(len, content))
     rest = _AFTER_CRC.pack(length, kind, FORMAT_VERSION, 0, previous_crc32c, lsn, group_id)
     crc = google_crc32c.extend(file_salt, rest)
@@ -127,9 +129,9 @@ def encode_frame(
 def decode_frame(
     file_salt: int, data: bytes, at: int, limit: int
 ) -> tuple[FrameHeader, bytes] | None:
-    """The frame at `at`, with its content, or None when it does not pass its checksum.
+    """Return the header and content of the frame at `at`, or None if it fails its checks.
 
-    Only `data[:limit]` is looked at.
+    Only `data[:limit]` is read.
     """
     if at + FRAME_HEADER_BYTES > limit:
         return None
@@ -147,58 +149,58 @@ def decode_frame(
 
 
 def may_be_mark(data: bytes) -> bool:
-    """Whether the frame that begins here says it is a MARK; cheap, and proves nothing."""
+    """Return whether `data` claims to begin with a MARK. This is cheap and verifies nothing."""
     return len(data) > _KIND_AT and data[_KIND_AT] == FrameKind.MARK
 
 
 def encode_mark(mark: Mark) -> bytes:
-    """Content of a MARK."""
+    """Encode the content of a MARK frame."""
     return _MARK.pack(mark.durable_lsn, mark.flush_bytes, mark.frame_count)
 
 
 def decode_mark(content: bytes) -> Mark | None:
-    """None when it is not a MARK's content."""
+    """Decode the content of a MARK frame. Return None if it has the wrong size."""
     if len(content) != _MARK.size:
         return None
     return Mark(*_MARK.unpack(content))
 
 
 def encode_append_head(head: AppendHead) -> bytes:
-    """The first part of an APPEND's content."""
+    """Encode the prefix of an APPEND frame's content."""
     flags = _HOLDS_CONTROL if head.holds_control else 0
     return _APPEND.pack(head.base, head.end, head.term_before, head.term, flags)
 
 
 def decode_append_head(content: bytes) -> AppendHead:
-    """From the first bytes of an APPEND's content."""
+    """Decode the prefix of an APPEND frame's content."""
     base, end, term_before, term, flags = _APPEND.unpack_from(content)
     return AppendHead(base, end, term_before, term, bool(flags & _HOLDS_CONTROL))
 
 
 def encode_truncate(end: int) -> bytes:
-    """Content of a TRUNCATE."""
+    """Encode the content of a TRUNCATE frame."""
     return _U64.pack(end)
 
 
 def decode_truncate(content: bytes) -> int:
-    """End of the log after a TRUNCATE."""
+    """Return the new end of the log from the content of a TRUNCATE frame."""
     (end,) = _U64.unpack(content)
     return int(end)
 
 
 def encode_hard_state(term: int, vote: int | None) -> bytes:
-    """Content of a HARD_STATE; replica ids begin at 1, so 0 is free for "none"."""
+    """Encode the content of a HARD_STATE frame. Replica ids begin at 1, so 0 means no vote."""
     return _HARD_STATE.pack(term, vote or 0)
 
 
 def decode_hard_state(content: bytes) -> tuple[int, int | None]:
-    """Term and vote."""
+    """Return the term and the vote from the content of a HARD_STATE frame."""
     term, vote = _HARD_STATE.unpack(content)
     return term, vote or None
 
 
 def encode_file_header(journal_id: int, sequence: int, file_bytes: int) -> bytes:
-    """Block 0 of a journal file."""
+    """Encode block 0 of a journal file."""
     rest = _FILE_HEADER.pack(
         MAGIC, 0, FORMAT_VERSION, journal_id.to_bytes(16, "big"), sequence, file_bytes
     )
@@ -209,7 +211,7 @@ def encode_file_header(journal_id: int, sequence: int, file_bytes: int) -> bytes
 
 @dataclass(frozen=True, slots=True)
 class FileHeader:
-    """Block 0, checked."""
+    """The checked content of block 0 of a journal file."""
 
     version: int
     journal_id: int
@@ -218,7 +220,7 @@ class FileHeader:
 
 
 def decode_file_header(block: bytes) -> FileHeader | None:
-    """None when the block is not a whole header."""
+    """Decode block 0 of a journal file. Return None if it is not a valid header."""
     if len(block) < _FILE_HEADER.size:
         return None
     magic, crc, version, journal_id, sequence, file_bytes = _FILE_HEADER.unpack_from(block)

@@ -1,20 +1,21 @@
-"""The journal: takes frames, and makes them durable with one write per flush.
+"""Appends frames to the journal and makes them durable with one write per flush (group commit).
 
-What arrives while a flush is under way goes out in the next one. The first frame that arrives
-while the journal is idle wakes the flusher for the next iteration of the loop, so that everything
-stepped in one iteration shares a flush.
+Frames that arrive during a flush go into the next one. The first frame that arrives while the
+journal is idle wakes the flusher for the next iteration of the event loop, so all frames of one
+iteration share a flush.
 
-The flusher is one task of the event loop; the thread that writes is inside the Disk port. No
-caller waits in it: callers enqueue frames and hear of them through `on_durable`, so a caller that
-is cancelled never touches a flush.
+The flusher is a task on the event loop, and the thread that writes is inside the Disk port. Callers
+never wait inside a flush. They enqueue frames and are notified through `on_durable`, so cancelling
+a caller cannot affect a flush.
 
 Invariants:
 - At most one flush is in flight, and the next begins only when it is durable.
-- LSNs are given in the order of the frames in the files, without gaps.
-- A file is given a new life only after `release_below` named it.
-- After a failed write nothing is written any more.
+- LSNs are assigned in the order of the frames in the files, without gaps.
+- A file is recycled only after `release_below` has released it.
+- Nothing is written after a failed write.
 
-`frame` has the format, `file_supply` and `journal_file` the files, `scan` the way back.
+`frame` defines the format, `file_supply` and `journal_file` manage the files, and `scan` reads
+them.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ from streamlog.storage.journal.frame import (
 from streamlog.storage.journal.journal_file import OpenJournalFile
 
 FLUSH_BYTES_MAX: Final = 8 << 20
-"""One flush takes no more; what is left goes out in the next."""
+"""The size limit of a flush with several frames. The remaining frames go into the next flush."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +54,11 @@ class JournalSettings:
     """Sizes of the journal."""
 
     file_bytes: int = 64 << 20
-    """One file; a multiple of 4 KiB."""
+    """The size of one file, a multiple of 4 KiB."""
     files_max: int = 8
-    """Files on the disk, at least 3 (current, next, one that a checkpoint still needs)."""
+    """The number of files on disk. At least 3: the current, the next, and one for a checkpoint."""
     idle_mark_ms: float = 10.0
-    """After so long without frames a MARK covers the last flush."""
+    """After this long without frames, a MARK is written to cover the last flush."""
 
     def __post_init__(self) -> None:
         invariant(self.file_bytes % BLOCK_BYTES == 0, "whole blocks", size=self.file_bytes)
@@ -71,7 +72,7 @@ class JournalSettings:
 
 @dataclass(slots=True, eq=False)
 class PendingFrame:
-    """A frame on its way. `lsn` is 0 until its flush begins."""
+    """A frame that is not durable yet. `lsn` is 0 until its flush begins."""
 
     kind: FrameKind
     group_id: int
@@ -81,18 +82,18 @@ class PendingFrame:
 
     @property
     def total_bytes(self) -> int:
-        """Header and content."""
+        """The size of the header plus the content."""
         return FRAME_HEADER_BYTES + sum(map(len, self.content))
 
 
 @dataclass(slots=True)
 class JournalCounters:
-    """What the journal did since the process started."""
+    """Counts the journal's activity since the process started."""
 
     flushes: int = 0
     frames: int = 0
     bytes_written: int = 0
-    """Padding and marks included."""
+    """Bytes written, including padding and marks."""
     marks_alone: int = 0
     file_switches: int = 0
     stalls: int = 0
@@ -119,7 +120,7 @@ class Journal:
         on_failed: Callable[[StorageFailed], None],
         may_grow: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`may_grow`: the disk has room for one more file than there are."""
+        """`may_grow` returns whether the disk has room for an additional file."""
         self._journal_id = journal_id
         self._settings = settings
         self._on_flushed = on_flushed
@@ -147,7 +148,7 @@ class Journal:
         self._stopping = False
         self._failure: StorageFailed | None = None
 
-    # Life.
+    # Lifecycle.
 
     async def open(
         self,
@@ -157,12 +158,12 @@ class Journal:
         old_sequences: Sequence[int],
         released_below: int = 0,
     ) -> int:
-        """Begin a fresh file after `old_sequences`; returns its sequence, durable.
+        """Start a fresh, durable file after `old_sequences`, and return its sequence number.
 
-        The chain goes on from the last frame that was read (`previous_crc32c`), so that an older
-        checkpoint can still be replayed across this start.
-        Those of the old files that were `released_below` may be recycled for it; the others stay as
-        they are until `release_below` names them. Nothing is flushed before `begin`. Raises OSError.
+        The checksum chain continues from the last frame that was read (`previous_crc32c`), so that
+        an older checkpoint can still be replayed across this restart. Old files below
+        `released_below` may be recycled for the new file. The others stay unchanged until
+        `release_below` releases them. Nothing is flushed before `begin`. Raises OSError.
         """
         self._last_lsn = self._durable_lsn = self._marked_lsn = next_lsn - 1
         self._previous_crc = previous_crc32c
@@ -176,7 +177,7 @@ class Journal:
         self._supply.begin()
 
     async def stop(self) -> None:
-        """Flush everything and a last MARK, then close. After a failure only close."""
+        """Flush all pending frames and a final MARK, then close. After a failure, only close."""
         if self._flusher is not None:
             self._stopping = True
             self._wake.notify()
@@ -186,7 +187,7 @@ class Journal:
             await self._current.open_file.file.close()
             self._current = None
 
-    # Use.
+    # Interface for the store.
 
     @property
     def last_lsn(self) -> int:
@@ -195,7 +196,7 @@ class Journal:
 
     @property
     def durable_lsn(self) -> int:
-        """Everything up to here is on the disk."""
+        """The LSN up to which every frame is durable."""
         return self._durable_lsn
 
     @property
@@ -218,7 +219,7 @@ class Journal:
         return max(0, self._supply.live_count - 1) * self._settings.file_bytes + last
 
     def enqueue(self, frame: PendingFrame) -> None:
-        """Take a frame for the next flush. Raises StorageFailed after a failure."""
+        """Queue a frame for the next flush. Raises StorageFailed after a failure."""
         if self._failure is not None:
             raise self._failure
         size = frame.total_bytes
@@ -228,15 +229,15 @@ class Journal:
         self._wake.notify()
 
     def file_holding(self, lsn: int) -> int:
-        """Sequence of the file that holds (or will hold) the frame."""
+        """Return the sequence number of the file that holds, or will hold, the frame."""
         return self._supply.file_holding(lsn)
 
     def first_lsn_of(self, sequence: int) -> int:
-        """LSN of the first frame that is or will be in a file of this process's."""
+        """Return the LSN of the first frame, written or not, of a live file of this process."""
         return self._supply.first_lsn_of(sequence)
 
     def release_below(self, sequence: int) -> None:
-        """Release the files below to be recycled: a durable checkpoint covers them."""
+        """Release the files below `sequence` for recycling. A durable checkpoint must cover them."""
         self._supply.release_below(sequence)
 
     # Flushing.
@@ -252,7 +253,7 @@ class Journal:
                 await self._flush()
             if self._marked_lsn < self._durable_lsn:
                 await self._flush()
-        except Exception as error:  # After a defect, too, nobody knows what reached the disk.
+        except Exception as error:  # After a bug, too, it is unknown what reached the disk.
             self._fail(error)
 
     async def _flush(self) -> None:
@@ -281,7 +282,7 @@ class Journal:
             counters.marks_alone += 1
 
     def _encode(self, current: _Current) -> tuple[list[PendingFrame], list[bytes], int]:
-        """Take frames and lay them out; returns them, the buffers, and the bytes without padding."""
+        """Dequeue and encode one flush. Return its frames, its buffers and its unpadded size."""
         left = self._settings.file_bytes - current.at
         size = MARK_FRAME_BYTES
         frames: list[PendingFrame] = []
@@ -345,7 +346,7 @@ class Journal:
     # Files.
 
     async def _file_for_next_frame(self) -> _Current:
-        """The current file, or the next one when the first pending frame does not fit."""
+        """Return the current file, or switch to the next if the first pending frame does not fit."""
         current = self._current
         assert current is not None
         needed = MARK_FRAME_BYTES + (self._pending[0].total_bytes if self._pending else 0)

@@ -1,11 +1,13 @@
-"""Journal files: names, sizes, and how one comes to be.
+"""Names, creates and recycles journal files.
 
-A file is zero-filled before its first use (a write into allocated, written blocks needs no
-metadata, which halves the tail latency of a flush) and recycled afterwards: its header block is
-rewritten with the new sequence, durably, and then it is renamed. A crash in between leaves a file
-whose name and header differ: such a file holds nothing that is needed and is recycled again.
+A file is zero-filled before its first use. A write into blocks that are already allocated and
+written needs no metadata update, which halves the tail latency of a flush.
 
-Invariant: only a file that no kept checkpoint needs is passed to `recycle`.
+To recycle a file, its header block is durably rewritten with the new sequence number, and then the
+file is renamed. A crash between these steps leaves a file whose name and header differ. Such a file
+holds nothing that is needed, and is recycled again.
+
+Invariant: only a file that no retained checkpoint needs is passed to `recycle`.
 """
 
 from __future__ import annotations
@@ -34,12 +36,12 @@ class OpenJournalFile:
 
 
 def path_of(sequence: int) -> str:
-    """Relative path of a journal file."""
+    """Return the path of a journal file, relative to the data directory."""
     return f"{DIRECTORY}/{sequence:016x}{_SUFFIX}"
 
 
 def sequence_of(name: str) -> int | None:
-    """From a name in the directory; None for other files."""
+    """Return the sequence number in a file name, or None if it is not a journal file's name."""
     stem = name.removesuffix(_SUFFIX)
     if stem == name or len(stem) != 16:
         return None
@@ -50,7 +52,7 @@ def sequence_of(name: str) -> int | None:
 
 
 async def list_sequences(disk: Disk) -> Sequence[int]:
-    """Of all journal files, ascending."""
+    """Return the sequence numbers of all journal files in ascending order."""
     names = await disk.list_directory(DIRECTORY)
     return sorted(s for s in map(sequence_of, names) if s is not None)
 
@@ -63,7 +65,7 @@ async def remove_unfinished(disk: Disk) -> None:
 
 
 async def create(disk: Disk, journal_id: int, sequence: int, file_bytes: int) -> OpenJournalFile:
-    """Make a zero-filled file; durable when it returns. Raises OSError."""
+    """Create a zero-filled file, which is durable on return. Raises OSError."""
     path = path_of(sequence)
     unfinished = path + _UNFINISHED_SUFFIX
     file = await create_anew(disk, unfinished, journal=True)
@@ -75,7 +77,7 @@ async def create(disk: Disk, journal_id: int, sequence: int, file_bytes: int) ->
         await file.sync()
     except OSError as error:
         if error.errno in NO_SPACE:
-            await disk.remove(unfinished)  # It may hold what is left of the disk.
+            await disk.remove(unfinished)  # It may occupy the last free space.
         raise
     finally:
         # The descriptor keeps the old path in its errors; a fresh one is opened below.
@@ -88,14 +90,14 @@ async def create(disk: Disk, journal_id: int, sequence: int, file_bytes: int) ->
 async def recycle(
     disk: Disk, journal_id: int, old_sequence: int, sequence: int, file_bytes: int
 ) -> OpenJournalFile:
-    """Give an old file a new life; durable when it returns. Raises OSError."""
+    """Reuse an old file under a new sequence number, which is durable on return. Raises OSError."""
     old_path, path = path_of(old_sequence), path_of(sequence)
     file = await disk.open(old_path, journal=True)
     try:
         size = await file.size()
         await file.write_durable(0, [encode_file_header(journal_id, sequence, file_bytes)])
         if size < file_bytes:
-            # The size was configured anew, or a crash lost the growth.
+            # The configured size has grown, or a crash lost an earlier extension.
             await file.write(size, [bytes(file_bytes - size)])
             await file.sync()
     finally:
@@ -106,15 +108,15 @@ async def recycle(
 
 
 def first_frame_offset() -> int:
-    """Where the frames of every file begin."""
+    """Return the byte position of the first frame in every file."""
     return BLOCK_BYTES
 
 
 async def write_again(disk: Disk, sequence: int, position: int, data: bytes) -> None:
-    """Write the same bytes at the same place, durably. Raises OSError.
+    """Durably rewrite the same bytes at the same position. Raises OSError.
 
-    A flush that was reported durable is on the disk already, and stays there whatever part of
-    this write a crash lets through; one that was not may become so.
+    A flush that was reported durable is already on the disk, and stays intact however much of this
+    write survives a crash. A flush that was not durable may become so.
     """
     file = await disk.open(path_of(sequence), journal=True)
     try:

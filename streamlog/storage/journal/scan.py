@@ -1,18 +1,18 @@
-"""Reads the journal after a start: every whole flush in order, and what can not be read.
+"""Reads the journal at startup. It returns every complete flush in order, and finds the gaps.
 
-A flush that does not pass its checks ends the journal when nothing after it was ever reported
-durable (a torn tail), and is corrupt when a later MARK says that it had been durable. The one case
-that can not be told apart is corruption of the very last flush before any MARK covered it; a MARK
-follows 10 ms of idleness and a clean stop, which bounds that window.
+A flush that fails its checks is corrupt if a later MARK says that it had been durable. Otherwise
+nothing after it was ever reported durable, and it ends the journal (a torn tail). Corruption of the
+very last flush, before any MARK covered it, cannot be distinguished from a torn tail. That window
+is short, because a MARK is written after 10 ms of idleness and at a clean shutdown.
 
 Invariants:
-- Flushes are taken whole or not at all: nothing in an unfinished flush was reported durable.
-- Frames are handed out with consecutive LSNs, except across a `Gap`.
+- A flush is accepted completely or not at all. Nothing in an unfinished flush was reported durable.
+- Frames are returned with consecutive LSNs, except across a `Gap`.
 
-What is read here may be in the page cache only, when the process before was killed during a flush:
-`unproven` names the flushes that recovery must write again before it acts on them.
+If the previous process was killed during a flush, the data read here may exist only in the page
+cache. `unproven` lists the flushes that recovery must rewrite before it acts on them.
 
-`frame` has the format.
+`frame` defines the format.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ScannedFrame:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Frames [first_lsn, resumed_lsn) were durable and can not be read."""
+    """A range of frames, [first_lsn, resumed_lsn), that were durable and cannot be read."""
 
     first_lsn: int
     resumed_lsn: int
@@ -75,7 +75,7 @@ class _Flush:
 
 @dataclass(frozen=True, slots=True)
 class FlushPlace:
-    """Where a flush lies."""
+    """The location of a flush in the journal's files."""
 
     file_sequence: int
     position: int
@@ -84,7 +84,7 @@ class FlushPlace:
 
 
 class JournalFiles:
-    """Journal files opened for reading, one window of each kept; also for the replay."""
+    """Reads journal files for the scan and the replay, with one read-ahead window."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -93,7 +93,7 @@ class JournalFiles:
         self._window: tuple[int, int, bytes] = (0, 0, b"")
 
     async def read(self, sequence: int, offset: int, length: int) -> bytes:
-        """Bytes of a file; fewer at its end."""
+        """Read `length` bytes of a file, or fewer at its end."""
         held, start, data = self._window
         if held != sequence or offset < start or offset + length > start + len(data):
             file = await self._open(sequence)
@@ -103,22 +103,20 @@ class JournalFiles:
         return data[offset - start : offset - start + length]
 
     async def read_unbuffered(self, sequence: int, offset: int, length: int) -> bytes:
-        """As `read`, without a window of what follows: for whoever jumps about in the files."""
+        """Read like `read`, but without read-ahead. Use this for random access."""
         file = await self._open(sequence)
         data = file.read_nowait(offset, length)
         return await file.read(offset, length) if data is None else data
 
     async def first_block(self, sequence: int) -> bytes:
-        """The block with a file's header."""
+        """Read the block that holds a file's header."""
         return await self.read_unbuffered(sequence, 0, BLOCK_BYTES)
 
     async def size(self, sequence: int) -> int:
-        """Bytes of a file."""
         await self._open(sequence)
         return self._sizes[sequence]
 
     async def close(self) -> None:
-        """Close all."""
         for file in self._files.values():
             await file.close()
         self._files.clear()
@@ -133,12 +131,12 @@ class JournalFiles:
 
 
 class JournalScan:
-    """Walks the flushes from the first block of the first file on."""
+    """Iterates over the flushes, beginning at the first frame of the first file."""
 
     def __init__(
         self, files: JournalFiles, journal_id: int, sequences: Sequence[int], first_lsn: int
     ) -> None:
-        """`sequences` ascending; `first_lsn` is that of the first frame of the first file."""
+        """`sequences` must ascend. `first_lsn` is the LSN of the first frame of the first file."""
         self._files = files
         self._journal_id = journal_id
         self._sequences = list(sequences)
@@ -149,7 +147,7 @@ class JournalScan:
         self._ended = not self._sequences
         self.gaps: list[Gap] = []
         self.unproven: list[FlushPlace] = []
-        """Flushes that no later MARK covers: seen here, but maybe only in the page cache."""
+        """Flushes that no later MARK covers. They may exist only in the page cache."""
 
     @property
     def next_lsn(self) -> int:
@@ -162,11 +160,11 @@ class JournalScan:
         return self._previous_crc or 0
 
     async def unread_damage(self) -> str | None:
-        """After the end was reached: why it may not be the end, None when nothing says so.
+        """Return why the finished scan may have missed flushes, or None if nothing suggests that.
 
-        A file has its header and its size before it takes its name, and its name before the next
-        one has one. Where the scan ended, and after that, damage to any of these may have taken
-        flushes that nothing else tells of.
+        A file has its header and full size before it gets its name, and it gets its name before the
+        next file does. A bad header, a short file or a missing file, at or after the end of the
+        scan, is therefore damage. It may have destroyed flushes of which there is no other trace.
         """
         following = None
         for sequence in self._sequences[self._index :]:
@@ -183,14 +181,14 @@ class JournalScan:
         return None
 
     async def header(self, sequence: int) -> FileHeader | None:
-        """Header of a file, None when it is damaged or of another life of the file."""
+        """Return a file's header, or None if it is damaged or names another sequence or journal."""
         found = decode_file_header(await self._files.first_block(sequence))
         if found is None or found.sequence != sequence or found.journal_id != self._journal_id:
             return None
         return found
 
     async def next_flush(self) -> Sequence[ScannedFrame] | None:
-        """Frames of the next whole flush, maybe none; None at the end of the journal."""
+        """Return the frames of the next complete flush (possibly none), or None at the end."""
         while not self._ended:
             flush = await self._read_flush(self._sequences[self._index], self._at)
             if flush is not None and self._connects(flush):
@@ -227,8 +225,11 @@ class JournalScan:
         )
 
     async def _continue_in_next_file(self) -> bool:
-        """A later file begins exactly where the last flush ended. Those between hold nothing: the
-        next one is made ahead, and every start begins another."""
+        """Move to a later file that begins exactly where the last flush ended, if there is one.
+
+        Files in between are empty, because a spare is prepared ahead and every restart begins a new
+        file.
+        """
         first = journal_file.first_frame_offset()
         for index in range(self._index + 1, len(self._sequences)):
             flush = await self._read_flush(self._sequences[index], first)
@@ -238,7 +239,7 @@ class JournalScan:
         return False
 
     async def _resume_after_gap(self) -> None:
-        """Look for a MARK that proves corruption; there the scan goes on. Without one it ends."""
+        """Resume the scan at a MARK that proves corruption. End the scan if there is none."""
         lost_in, lost_at = self._sequences[self._index], self._at
         at = self._at + BLOCK_BYTES
         for index in range(self._index, len(self._sequences)):
@@ -277,7 +278,7 @@ class JournalScan:
         return None if mark is None else (found[0], mark)
 
     async def _read_flush(self, sequence: int, at: int) -> _Flush | None:
-        """The flush at a block, None unless all of it passes."""
+        """Return the flush at a block, or None unless all of it passes its checks."""
         found = await self._read_mark(sequence, at)
         if found is None:
             return None

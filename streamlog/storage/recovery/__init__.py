@@ -1,1 +1,1 @@
-"""From the files that a stop or a crash left to logs that may be used, and what to say of it."""
+"""Rebuilds usable logs from the files left by a shutdown or crash, and reports any damage."""

@@ -1,24 +1,24 @@
-"""From what a stop or a crash left to logs that may be used.
+"""Rebuilds a node's logs from the files left by a shutdown or crash.
 
-1. The newest checkpoint that passes its checks; without any, the journal must begin at its first
-   file. A checkpoint or a journal file that is missing stops the node: it is never guessed.
-2. The journal from the checkpoint's file on (`journal/scan`), replayed in memory group by group
-   (`replay`).
-3. What was read is written again, durably: this process may have seen it in the page cache only.
-4. Each group's segment files up to what may be believed, then the journal's entries above,
-   written anew even where the files look equal, and fsynced: what this process reads in the page
-   cache need not be on the disk.
+1. Load the newest checkpoint that passes its checks. If there is none, the journal must begin at
+its first file. A missing checkpoint or journal file stops the node. Recovery never guesses.
+2. Scan the journal from the checkpoint's file on (`journal/scan`), and replay it in memory for each
+Raft group (`replay`).
+3. Durably rewrite what was read, because it may have existed only in the page cache.
+4. Open each group's segment files up to their trusted end, append the journal's entries above it,
+and fsync. Entries are rewritten even where the files seem to have them, because what this process
+reads from the page cache need not be on the disk.
 
-The store then begins a fresh journal file and writes a checkpoint before it says anything, so the
-old journal is not needed again, and a crash during recovery finds everything as before.
+The store then begins a fresh journal file and writes a checkpoint before it reports anything. The
+old journal is therefore not needed again, and a crash during recovery finds everything as before.
 
-Where part of the journal is corrupt, every group that the checkpoint does not prove to lie outside
-is lost: it may have forgotten a vote, so its replica takes part no more, and another one, of a new
-id, takes its place. The checkpoint that ends the recovery says so, for later starts.
+If part of the journal is corrupt, a group is *lost* unless the checkpoint proves that the gap does
+not affect it. Its replica may have forgotten a vote, so it no longer participates, and a replica
+with a new id replaces it. The checkpoint that ends the recovery records this for later starts.
 
-Other nodes remember how far this node's journal was durable. When it ends before, the directory is an
-old copy of itself, or lost the journal's end: then every group is lost. LSNs go on above what was
-heard, so that this is found once.
+Other nodes remember how far this node's journal was durable. If the journal ends earlier, the
+directory is an old copy of itself or has lost the journal's end, and every group is lost. LSNs then
+continue above the one that the other nodes remember, so that this is detected only once.
 """
 
 from __future__ import annotations
@@ -74,8 +74,10 @@ _VERIFY_BYTES: Final = 4 << 20
 
 @dataclass(frozen=True, slots=True)
 class RecoveredGroup:
-    """A group with its log, fsynced; without one when a snapshot install is needed, or, of a group
-    that is lost, when nothing of it is left."""
+    """A recovered Raft group with its fsynced log.
+
+    `segments` is None if a snapshot install is needed, or if nothing is left of a lost group.
+    """
 
     replay: GroupReplay
     state: GroupState
@@ -85,35 +87,37 @@ class RecoveredGroup:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """All of a node's logs."""
+    """The result of a recovery: all of the node's logs, and what was found wrong."""
 
     groups: Sequence[RecoveredGroup]
-    """By group id."""
+    """The Raft groups, ordered by id."""
     deleted: Sequence[GroupId]
-    """Their deletion is journalled; their directories may still be there."""
+    """Groups whose deletion is journalled but whose directories may still exist."""
     unknown: Sequence[str]
-    """Directories that neither the checkpoint nor the journal names: left alone."""
+    """Directories that neither the checkpoint nor the journal names. They are left untouched."""
     next_lsn: int
     last_crc32c: int
     first_file_sequence: int
-    """In which the checkpoint's replay began; the next checkpoint but one no longer needs it."""
+    """The journal file in which the replay began. It is needed until two more checkpoints exist."""
     journal_sequences: Sequence[int]
     released_below_sequence: int
-    """Files below were released before the stop."""
+    """Journal files below this sequence number were released before the shutdown."""
     checkpoint_generation: int
     gaps: Sequence[Gap]
     outdated: str | None
-    """Why the directory is an old copy; None when nothing says so."""
+    """Why the directory is an old copy, or None if nothing suggests that."""
     journal_has_gaps: bool
-    """See DamageReports."""
+    """The initial value of `DamageReports.journal_has_gaps`."""
     heard: Mapping[NodeId, HeardJournal]
-    """What other nodes had said of their journals."""
+    """What other nodes had reported about their journals."""
     damaged_checkpoints: Sequence[str]
     replayed_frames: int
 
     def log_findings(self, *, unclean: bool) -> None:
-        """Log what was found: a node that serves again must not hide what it lost. `unclean`: the
-        stop before was not clean."""
+        """Log the findings, because a node that resumes serving must not hide what it lost.
+
+        `unclean` says that the previous shutdown was not clean.
+        """
         _LOG.info(
             "store_recovered",
             extra={
@@ -149,12 +153,12 @@ class Recovered:
 
 
 class Recovery:
-    """One recovery."""
+    """Runs the recovery of one data directory, once."""
 
     def __init__(
         self, disk: Disk, journal_id: int, logs: SegmentLogs, *, heard_lsn: int = 0
     ) -> None:
-        """`heard_lsn`: other nodes heard that the journal was durable up to there."""
+        """`heard_lsn` is the LSN up to which other nodes know that this journal was durable."""
         self._heard_lsn = heard_lsn
         self._disk = disk
         self._journal_id = journal_id
@@ -166,7 +170,7 @@ class Recovery:
         self._begin_lsn = 0
 
     async def run(self) -> Recovered:
-        """Recover. Raises StorageFailed when the node must not start, OSError."""
+        """Recover all logs. Raises StorageFailed if the node must not start, or OSError."""
         try:
             return await self._run()
         except UnknownVersion as error:
@@ -244,9 +248,9 @@ class Recovery:
         )
 
     async def _prove(self, loaded: checkpoint.LoadedCheckpoint, scan: JournalScan) -> int:
-        """Write again what may have been read from the page cache only, before it is acted on.
+        """Rewrite whatever may exist only in the page cache, before recovery acts on it.
 
-        Returns the newest generation of the checkpoints.
+        Return the newest checkpoint generation.
         """
         for place in scan.unproven:
             data = await self._files.read(place.file_sequence, place.position, place.length)
@@ -260,7 +264,7 @@ class Recovery:
     async def _check_journal(
         self, sequences: Sequence[int], first_sequence: int, *, known: bool
     ) -> None:
-        """Raise StorageFailed when files are missing that recovery can not do without."""
+        """Raise StorageFailed if files that recovery needs are missing."""
         if not known:
             held = await self._disk.list_directory(GROUPS_DIRECTORY)
             if not sequences and held:
@@ -299,28 +303,31 @@ class Recovery:
             created = created_of(frame)
         if group is None or group.deleted or _is_later(created, group):
             if created is not None:
-                # The first replica of the group here, or a later one: then the deletion of the one
-                # before, its directory's removal included, was durable before.
+                # This is the group's first replica on this node, or a later one. In that case the
+                # previous replica's deletion, including its directory's removal, was durable first.
                 replay = GroupReplay(created, frame.header.lsn, self._logs.codec)
                 self._groups[group_id] = replay
                 self._deleted.pop(group_id, None)
-            # Else of a group deleted since, or of one whose creation lies in a corrupt part: its
-            # directory is reported as unknown.
+            # Otherwise the frame belongs to a group that has since been deleted, or to one whose
+            # creation is in a corrupt part. That group's directory is reported as unknown.
             return
         group.take(frame)
         if group.deleted:
             self._deleted[group_id] = None
 
     def _missing_end(self, scan: JournalScan, begin_lsn: int) -> tuple[Gap, ...]:
-        """What was durable beyond the journal's end: a checkpoint proves how far it reached."""
+        """Return the gap after the journal's end, if the checkpoint proves that more was durable."""
         proven = max([begin_lsn, *(g.covered_lsn for g in self._groups.values())])
         if proven < scan.next_lsn:
             return ()
         return (Gap(scan.next_lsn, proven + 1, journal_file.DIRECTORY, 0),)
 
     def _lose_if_outdated(self, next_lsn: int, outdated_lsn: int) -> str | None:
-        """All groups are lost when other nodes heard of more than is here, or a process before this
-        one found that they had (`outdated_lsn`): returns the reason."""
+        """Mark all groups as lost if the directory is an old copy, and return the reason or None.
+
+        It is an old copy if other nodes know of a later LSN than the journal has, or if an earlier
+        process recorded that they did (`outdated_lsn`).
+        """
         self._heard_lsn = max(self._heard_lsn, outdated_lsn)
         if not outdated_lsn and self._heard_lsn < next_lsn:
             return None
@@ -333,7 +340,7 @@ class Recovery:
         return reason
 
     def _lose(self, gap: Gap) -> None:
-        """Mark the groups as lost of which the gap may have held frames."""
+        """Mark as lost every group whose frames may have been in the gap."""
         for group in self._groups.values():
             if group.covered_lsn < gap.resumed_lsn - 1:
                 group.lose(
@@ -347,7 +354,7 @@ class Recovery:
         if damage is None:
             path = snapshot_path(replay.group_id, replay.generation)
             try:
-                # A state machine can not begin without it, and peers have another.
+                # A state machine cannot start without its snapshot, and peers can supply one.
                 await snapshot_file.load_below(
                     self._disk,
                     path,
@@ -364,7 +371,7 @@ class Recovery:
             memberships = rebase_memberships(memberships, segments.start.end)
             end = segments.end
         hard_state = replay.hard_state
-        if replay.lost is not None and hard_state.term < end.term:  # saved in what was lost
+        if replay.lost is not None and hard_state.term < end.term:  # its frame was in the gap
             hard_state = HardState(end.term, None)
         state = GroupState(
             replay.generation,
@@ -378,7 +385,7 @@ class Recovery:
         return RecoveredGroup(replay, state, segments, damage)
 
     async def _open(self, replay: GroupReplay) -> SegmentLog:
-        """The group's log: what may be believed of its files, then what the journal holds.
+        """Open the trusted part of the group's files, and append the entries from the journal.
 
         Raises LogCorrupt.
         """
@@ -397,9 +404,9 @@ class Recovery:
             )
         try:
             _check_terms(segments, replay, trusted.end.end)
-            # Of a process that was killed, names may be here, or gone, in the page cache only: a
-            # state that was removed would come back in a power cut after other entries took its
-            # offsets, and what replaces a file must outlive it.
+            # If the previous process was killed, file creations and removals may exist only in the
+            # page cache. A power cut could then bring back a removed state file after other entries
+            # have taken its offsets, or bring back a file that was replaced.
             await self._disk.sync_directory(directory)
             for reference in replay.references:
                 if reference.begin.end_offset >= segments.start.end:
@@ -418,7 +425,7 @@ class Recovery:
     async def _verify(
         self, segments: SegmentLog, replay: GroupReplay, expected: storage_pb2.SegmentReference
     ) -> None:
-        """The bytes of a large append are what its reference says. Raises LogCorrupt."""
+        """Raise LogCorrupt unless the bytes of a large append match its reference."""
         begin, end = Offset(expected.begin.end_offset), Offset(expected.end.end_offset)
         crc, length, at = 0, 0, begin
         while at < end:
@@ -452,9 +459,9 @@ class Recovery:
             await segments.write_pending()
 
     async def _unknown_directories(self) -> tuple[str, ...]:
-        """Those that hold something.
+        """Return the non-empty directories that belong to no known group.
 
-        (A crash while a group was being created leaves an empty directory: nothing to look at.)
+        Empty ones are ignored, because a crash while a group is being created leaves one.
         """
         unknown: list[str] = []
         for name in await self._disk.list_directory(GROUPS_DIRECTORY):
@@ -479,7 +486,7 @@ class Recovery:
 
 
 def _is_later(created: GroupCreation | None, group: GroupReplay) -> bool:
-    """A replica was made after this one, whose deletion was lost with part of the journal."""
+    """Return whether `created` is a newer replica than `group`, whose deletion fell into a gap."""
     return (
         created is not None
         and group.lost is not None
@@ -488,8 +495,11 @@ def _is_later(created: GroupCreation | None, group: GroupReplay) -> bool:
 
 
 def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Offset) -> None:
-    """Raise LogCorrupt unless the batches below `end` are of the terms that the checkpoint names:
-    a batch that was cut away, and is there still because a later write was lost, is of another."""
+    """Raise LogCorrupt unless the batches below `end` have the terms that the checkpoint names.
+
+    This detects a truncated batch that is still in the file because a later write was lost. Such a
+    batch has a different term.
+    """
     end = min(end, replay.terms_end)
     start = max(segments.start.end, replay.starts[0].end)
     found, expected = (
@@ -505,6 +515,9 @@ def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Offset) -> None
 
 
 def _start_below(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
-    """The log's start, unless the start moved above what may be believed of the files: files
-    below it are then still there, because they go only when a checkpoint reaches the start."""
+    """Return the log's start, or the trusted end of its files if that is lower.
+
+    In the second case the files below the start still exist, because they are removed only when a
+    checkpoint reaches the start.
+    """
     return min((replay.start, trusted.end), key=lambda position: position.end)

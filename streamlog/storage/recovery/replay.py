@@ -1,18 +1,19 @@
-"""What the journal says of one group, worked out before any of its files is touched.
+"""Replays one Raft group's journal frames in memory, before any of its files is touched.
 
-Recovery begins with the group's checkpoint and takes its later frames in order, but only in
-memory: which entries survive, where each lies, and how much of the segment files may be believed.
-A truncation removes entries here and lowers what may be believed; a reference to a large append
-raises it again, because its segment file was fsynced up to there before the reference was
-written. What survives above that line lies in the journal, and is written to the files anew.
+The replay begins with the group's checkpoint and applies the later frames in order. It determines
+which entries survive, where each one is stored, and up to which offset the segment files can be
+trusted. A truncation removes entries and lowers the trusted end. A reference to a large append
+raises it again, because the segment file was fsynced up to there before the reference was written.
+Surviving entries above the trusted end are in the journal, and recovery rewrites them to the files.
 
-Behind a part of the journal that can not be read a group is lost: what it promised there, a vote
-maybe, nobody knows any more. Its log stays as it was before that part, for an operator who has
-nothing better, until a frame shows that nothing of it was lost, or that a copy took its place.
+After an unreadable part of the journal a group is lost, because its promises in that part, such as
+a vote, are unknown. Its log stays as it was before the gap, for an operator who has no better copy.
+Replay of the log resumes only when a frame shows that no entries were lost, or that an installed
+copy replaced the log.
 
 Invariants:
-- `trusted <= end`; the pieces are contiguous from `trusted` to `end`.
-- Only below `trusted` is a bad checksum in a segment corruption.
+- `trusted <= end`, and the pieces are contiguous from `trusted` to `end`.
+- A bad checksum in a segment counts as corruption only below `trusted`.
 """
 
 from __future__ import annotations
@@ -61,23 +62,23 @@ NO_SEGMENTS = SegmentCheckpoint(NOTHING, Offset(0), 0)
 _OF_THE_LOG: Final = frozenset(
     {FrameKind.APPEND, FrameKind.TRUNCATE, FrameKind.REFERENCE, FrameKind.LOG_START}
 )
-"""They build on what came before them."""
+"""The kinds of frame that depend on the log's earlier frames."""
 
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """Entries that lie in the journal."""
+    """A run of entries whose bytes are in one journal frame."""
 
     begin: LogPosition
     end: LogPosition
-    """As journalled."""
+    """The end as journalled, before any truncation."""
     file_sequence: int
     position: int
-    """Of the first entry's bytes in the file."""
+    """The byte position of the first entry in the file."""
     length: int
     lsn: int
     keep_below: Offset | None = None
-    """A later truncation left only the entries that end at or below."""
+    """If set, a later truncation left only the entries that end at or below this offset."""
 
     @property
     def kept_end(self) -> Offset:
@@ -86,10 +87,10 @@ class Piece:
 
 
 class GroupReplay:
-    """One group, replayed in memory."""
+    """The state of one Raft group while its journal frames are replayed in memory."""
 
     def __init__(self, creation: GroupCreation, covered_lsn: int, codec: EntryCodec) -> None:
-        """A group that was created here and never checkpointed."""
+        """Start with a newly created group that is in no checkpoint."""
         self.creation = creation
         self._codec = codec
         self.covered_lsn = covered_lsn
@@ -100,11 +101,11 @@ class GroupReplay:
         """Every start since the checkpoint."""
         self.memberships: MembershipsAt = ((Offset(0), creation.membership),)
         self.log_starts: LogStartsAt = ()
-        """Entries that move the start, as far as it may not have moved there yet."""
+        """Entries that move the log's start and may not have taken effect yet."""
         self.durable = NO_SEGMENTS
-        """What the files hold for certain, as of the checkpoint or a later reference."""
+        """The end that is known to be in the files, from the checkpoint or a later reference."""
         self.trusted = Offset(0)
-        """Least of that end and every later truncation."""
+        """The minimum of the end of `durable` and of every later truncation."""
         self.terms: Sequence[tuple[Term, Offset]] = ()
         """First offset of each term, from the checkpoint's start to `terms_end`."""
         self.terms_end = Offset(0)
@@ -114,15 +115,15 @@ class GroupReplay:
         self.deleted = False
         self.damage: str | None = None
         self.lost: str | None = None
-        """Why what the replica promised may be forgotten."""
+        """Why the replica may have forgotten a vote or an acknowledged entry, or None."""
         self._cut = False
-        """Frames were lost since the log was last known: it stays as it is."""
+        """Whether frames were lost since the log was last known. The log is frozen meanwhile."""
 
     @staticmethod
     def from_checkpoint(
         message: storage_pb2.GroupCheckpoint, begin_lsn: int, codec: EntryCodec
     ) -> GroupReplay:
-        """A group as its checkpoint has it."""
+        """Start with a group's state from a checkpoint."""
         covered_lsn = max(message.lsn, begin_lsn)
         group = GroupReplay(group_creation_from_proto(message.creation), covered_lsn, codec)
         group.generation = message.generation
@@ -155,13 +156,13 @@ class GroupReplay:
             self.damage = reason
 
     def lose(self, reason: str) -> None:
-        """Note that frames can not be read that may have been the group's."""
+        """Mark the group as lost, because unreadable frames may have belonged to it."""
         self._cut = True
         if self.lost is None:
             self.lost = reason
 
     def take(self, frame: ScannedFrame) -> None:
-        """Take the next frame of the group. Frames that the checkpoint covers are passed over."""
+        """Apply the group's next frame. Frames that the checkpoint covers are skipped."""
         if frame.header.lsn <= self.covered_lsn or self.deleted:
             return
         content = frame.content
@@ -191,8 +192,11 @@ class GroupReplay:
                 raise AssertionError("marks belong to no group")
 
     def _connects(self, frame: ScannedFrame) -> bool:
-        """The frame shows that the log was then what is known of it: of two logs that both have an
-        entry of one term ending at one place, each has what the other has below."""
+        """Return whether a frame after a gap continues the known log, and unfreeze the log if so.
+
+        This relies on Raft's log matching property: two logs with an entry of the same term and the
+        same end are identical below it.
+        """
         match frame.header.kind:
             case FrameKind.APPEND:
                 head = decode_append_head(frame.content)
@@ -206,7 +210,7 @@ class GroupReplay:
         return not self._cut
 
     def _end_position(self) -> LogPosition | None:
-        """The end with its term; None when a truncation hides the term."""
+        """Return the log's end with its term, or None if a truncation made the term unknown."""
         if self.pieces:
             last = self.pieces[-1]
             return last.end if last.keep_below is None else None
@@ -295,5 +299,5 @@ class GroupReplay:
 
 
 def created_of(frame: ScannedFrame) -> GroupCreation:
-    """The creation that a CREATED frame holds."""
+    """Decode the content of a CREATED frame."""
     return group_creation_from_proto(membership_pb2.GroupCreation.FromString(frame.content))

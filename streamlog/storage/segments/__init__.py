@@ -1,1 +1,1 @@
-"""The segment log of one group: its files, their indexes, its contents in memory."""
+"""Stores one Raft group's log in segment files, with their indexes and an in-memory tail."""

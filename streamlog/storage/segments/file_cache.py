@@ -1,9 +1,9 @@
-"""A bounded set of open segment files: thousands of segments under `ulimit -n 1024`.
+"""Limits the number of open segment files, so that thousands work under `ulimit -n 1024`.
 
-A file is opened at its first use and stays open until others push it out, least recently used
-first. A file in use is never closed under its user; a file that was written is fsynced before it
-is closed, so that no failed writeback can go unnoticed. When every file is in use, the next one
-waits: the limit holds always.
+A file is opened at its first use and stays open until it is evicted, least recently used first. A
+file in use is never closed. A file that was written is fsynced before it is evicted, so that no
+failed writeback goes unnoticed. When every file is in use, the next caller waits, so the limit
+always holds.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class _Entry:
 
 
 class FileCache:
-    """Open files by path. Invariant: at most `limit` are open or being opened."""
+    """An LRU cache of open files by path. At most `limit` are open or being opened."""
 
     def __init__(self, disk: Disk, limit: int = OPEN_FILES_MAX) -> None:
         invariant(limit >= 1, "at least one file can be open", limit=limit)
@@ -41,13 +41,13 @@ class FileCache:
         self._entries: OrderedDict[str, _Entry] = OrderedDict()
         self._opening: dict[str, asyncio.Future[None]] = {}
         self._open_count = 0
-        """Descriptors taken, those being opened or closed included."""
+        """The number of descriptors in use, including files that are being opened or closed."""
         self._waiters: OrderedDict[int, asyncio.Future[None]] = OrderedDict()
         self._waiter_count = 0
 
     @property
     def limit(self) -> int:
-        """Most files that are open at a time."""
+        """The maximum number of open files."""
         return self._limit
 
     @property
@@ -56,7 +56,7 @@ class FileCache:
         return self._open_count
 
     def peek(self, path: str) -> File | None:
-        """The file when it is open now: for calls that do not wait, within this step."""
+        """Return the file if it is open. It may be used only until the caller's next `await`."""
         entry = self._entries.get(path)
         if entry is None:
             return None
@@ -67,7 +67,7 @@ class FileCache:
     async def use(
         self, path: str, *, create: bool = False, write: bool = False
     ) -> AsyncIterator[File]:
-        """The open file for the time of a `with`; `write`: it is fsynced before it is closed."""
+        """Keep the file open during a `with` block. With `write`, it is fsynced before eviction."""
         entry = await self._take(path, create=create)
         if write:
             entry.dirty = True
@@ -82,7 +82,7 @@ class FileCache:
         entry.dirty = False
         try:
             await entry.file.sync()
-        except BaseException:  # also when only its caller was cancelled: nobody heard how it ended
+        except BaseException:  # After a cancellation, too, the outcome is unknown.
             entry.dirty = True
             raise
         finally:
@@ -151,11 +151,11 @@ class FileCache:
             await self._close(entry)
         else:
             invariant(self._entries.get(path) is entry, "an open file is known", path=path)
-            # Its place can be had by whoever waits: the waiter closes it.
+            # A waiter can now close this file and take its descriptor.
             self._wake()
 
     async def _reserve(self) -> None:
-        """Take the place of one descriptor, closing the least recently used when needed."""
+        """Reserve one descriptor, and close the least recently used file if necessary."""
         while self._open_count >= self._limit:
             victim = next((p for p, e in self._entries.items() if e.users == 0), None)
             if victim is None:
@@ -188,7 +188,7 @@ class FileCache:
             await waiter
         except asyncio.CancelledError:
             self._waiters.pop(key, None)
-            self._wake()  # It may have been woken already: then it is somebody else's turn.
+            self._wake()  # If this waiter was already woken, pass the wakeup on.
             raise
 
     def _wake(self) -> None:

@@ -1,12 +1,13 @@
-"""Opens a log at a checkpoint.
+"""Opens a segment log at a checkpoint.
 
-What the checkpoint covers is durable, so a check that fails there is corruption or loss: LogCorrupt,
-never a cut. What lies above is ignored here and cut before the first write: the store replays it
-from its journal.
+Everything that the checkpoint covers is durable. A failed check in that part means corruption or
+loss, so it raises LogCorrupt and never truncates. Data above the checkpoint is ignored here and cut
+before the first write, because the store replays it from the journal.
 
-The newest sound `.state` file at or below the checkpoint gives the state; only the segments from
-there on are read (each frame checked), usually one. Older segments are taken by name and size;
-their indexes are loaded, or rebuilt, when somebody reads them, and each read is checked.
+The log state comes from the newest valid `.state` file at or below the checkpoint. Only the
+segments from there on, usually one, are read, and each of their frames is checked. Older segments
+are accepted by name and size. Their indexes are loaded or rebuilt at the first read, and every read
+is checked.
 """
 
 from __future__ import annotations
@@ -36,11 +37,10 @@ from streamlog.storage.segments.segment_log import SegmentLog
 async def open_log(
     directory: SegmentDirectory, start: LogPosition, checkpoint: SegmentCheckpoint
 ) -> SegmentLog:
-    """The log as far as the checkpoint goes; what the files hold above is ignored, and is cut away
-    before the first write.
+    """Open the log up to the checkpoint. Data above it is cut before the first write.
 
-    Raises LogCorrupt when what the checkpoint promises is missing or fails a check,
-    UnknownVersion for files of a newer format, OSError.
+    Raises LogCorrupt if data that the checkpoint covers is missing or fails a check, UnknownVersion
+    for files of a newer format, or OSError.
     """
     log = SegmentLog(directory, start)
     bases = await _sort_files(log, checkpoint)
@@ -62,7 +62,7 @@ async def open_log(
 
 
 async def _sort_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
-    """Bases of the segments to keep; all other files are obsolete."""
+    """Return the base offsets of the segments to keep, and mark unneeded files as obsolete."""
     directory = log.directory
     found: dict[str, list[int]] = {SEGMENT: [], INDEX: [], TIME_INDEX: [], STATE: []}
     for name in await directory.resources.disk.list_directory(directory.path):
@@ -74,7 +74,7 @@ async def _sort_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[in
         # Anything else is not ours: it is left alone.
     start, last = log.start.end, checkpoint.segment_base
     segments = [b for b in found[SEGMENT] if b < last or (b == last and checkpoint.position)]
-    # What lies below the start is kept as far back as the state at the start needs it.
+    # Keep the segments below the start that are needed to compute the state at the start.
     known = max((end for end in found[STATE] if end <= start), default=0)
     below = [b for b in segments if b <= start]
     floor = max([b for b in below if b <= known] or below[:1], default=None)
@@ -97,9 +97,9 @@ async def _sort_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[in
 
 
 async def _restore_state(log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint) -> int:
-    """Begin with the newest saved state that is sound; returns its end."""
+    """Restore the newest valid saved state, and return its end offset."""
     state, end = await log.states.newest(0, checkpoint.end.end) or (LogState(), 0)
-    log.states.truncate(end)  # What is newer is damaged.
+    log.states.truncate(end)  # Any newer state is damaged.
     if end == 0 and bases and bases[0] != 0:
         raise _corrupt(log.directory, "no sound log state at or below the start")
     log.directory.state = state
@@ -129,7 +129,7 @@ def _visit(directory: SegmentDirectory, known_to: int, header: BatchHeader) -> N
 
 
 async def _find_start(log: SegmentLog) -> None:
-    """Find the state of the prefix below the start; the start moves to its batch's boundary."""
+    """Compute the state of the prefix below the start, and align the start to a batch boundary."""
     start = log.start
     if start.end == 0:
         state, boundary = LogState(), 0

@@ -1,25 +1,26 @@
-"""What a log's prefix says of terms and producers: a fold over the headers of its batches.
+"""Derives the terms and producers of a log's prefix, as a fold over its batch headers.
 
-Two tables. The term table holds the first offset of each term; the producer table holds, for each
-idempotent producer, its newest epoch and its last five batches, which a retry is recognised by.
+The state has two tables. The term table holds the first offset of each term. The producer table
+holds each idempotent producer's newest epoch and last five batches, by which a retry is recognised.
+The state also has the offset after the last data record, for conditional appends.
 
-    apply(header)    one batch was appended; gives back what undoes it
-    undo(...)        it was truncated again, newest first
-    freeze()         the state now, to be serialized later
-    restore(bytes)   from a snapshot
+    apply(header)         add an appended batch, and return its undo record
+    undo(...)             remove a truncated batch, newest first
+    freeze()              copy the current state, to be serialized later
+    restore_log_state()   load a serialized state
 
-Invariants: the state is a function of the log's prefix and of nothing else, so every replica has
-the same at the same offset; the tables are bounded (PRODUCERS_MAX; terms below the log's start are
-forgotten). At the bound the producer that has been silent longest, by offset, is forgotten: its
-next batch is refused unless it begins anew with sequence 0.
+Invariants:
+- The state depends only on the log's prefix, so all replicas have the same state at the same
+  offset.
+- The tables are bounded. Terms below the log's start are forgotten. At PRODUCERS_MAX, the producer
+  whose last batch has the lowest offset is forgotten, and its next batch is refused unless it
+  starts again at sequence 0.
 
-The offset after the last data record is kept beside them, for conditional appends.
+If a truncation reaches below the undo records, everything but the terms is unknown until the state
+has been rebuilt from a saved state (see `exact`).
 
-When a truncation goes deeper than what can be undone, all but the terms is unknown until it was
-folded anew from a snapshot (`exact`).
-
-Serialized as `streamlog.v1.LogStateSnapshot`, the content of a `.state` file (a sealed file, see
-`streamlog/storage/sealed_file`, with magic "SLLOGSTA").
+The state is serialized as `streamlog.v1.LogStateSnapshot`. That is the content of a `.state` file,
+which is a sealed file (`streamlog/storage/sealed_file`) with the magic "SLLOGSTA".
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from streamlog.v1 import batch_pb2
 STATE_VERSION: Final = 1
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
-"""Idempotent producers that a log remembers."""
+"""The number of idempotent producers that a log remembers."""
 SEQUENCE_COUNT: Final = 1 << 31
 """Sequence numbers wrap from 2^31 - 1 to 0."""
 
@@ -58,7 +59,7 @@ class ProducerBatch(NamedTuple):
 
 
 class ProducerState(NamedTuple):
-    """What the log says of one producer. Invariant: 1 to 5 batches, oldest first."""
+    """One producer's entry in the producer table. It has 1 to 5 batches, oldest first."""
 
     epoch: int
     batches: tuple[ProducerBatch, ...]
@@ -82,12 +83,12 @@ class StateUndo(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Fresh:
-    """The batch comes next: append it."""
+    """The batch is the producer's next one and should be appended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Duplicate:
-    """The batch is in the log (maybe not yet committed): at these offsets, inclusive both."""
+    """The batch is already in the log, possibly uncommitted. Both offsets are inclusive."""
 
     base_offset: int
     last_offset: int
@@ -96,7 +97,7 @@ class Duplicate:
 
 @dataclass(frozen=True, slots=True)
 class FrozenLogState:
-    """A LogState at one moment; cheap to take, serialized when it is saved."""
+    """An immutable copy of a LogState. It is cheap to take, and is serialized only when saved."""
 
     end_offset: int
     terms: tuple[tuple[int, int], ...]
@@ -104,7 +105,7 @@ class FrozenLogState:
     data_end: int
 
     def serialize(self) -> bytes:
-        """A LogStateSnapshot, deterministic."""
+        """Return a deterministically serialized LogStateSnapshot."""
         message = batch_pb2.LogStateSnapshot(
             format_version=STATE_VERSION,
             end_offset=self.end_offset,
@@ -129,7 +130,7 @@ class FrozenLogState:
 
 
 class LogState:
-    """The state of a log's prefix, kept up with its end."""
+    """The terms and producers of a log, updated with every append and truncation."""
 
     __slots__ = ("_data_end", "_order_lost", "_producers", "_term_starts", "_terms", "exact")
 
@@ -142,11 +143,11 @@ class LogState:
         self._terms = [term for term, _ in terms]
         self._term_starts = [start for _, start in terms]
         self._producers = dict(producers or {})
-        """Longest silent first, unless `_order_lost`."""
+        """Producers ordered by their last batch, oldest first, unless `_order_lost` is set."""
         self._order_lost = bool(producers)
         self._data_end = data_end
         self.exact = True
-        """False after a truncation that was too deep to undo, until `adopt`; terms always are."""
+        """False from a truncation too deep to undo until `adopt`. The terms are always exact."""
 
     @property
     def last_term(self) -> int:
@@ -155,28 +156,29 @@ class LogState:
 
     @property
     def terms(self) -> list[tuple[int, int]]:
-        """(term, first offset), ascending."""
+        """Pairs of a term and its first offset, in ascending order."""
         return list(zip(self._terms, self._term_starts, strict=True))
 
     @property
     def data_end(self) -> int:
-        """Offset after the last data record; 0 without any. Raises StreamlogError(OVERLOADED)
-        while the state is rebuilt."""
+        """The offset after the last data record, or 0 if there is none.
+
+        Raises StreamlogError(OVERLOADED) while the state is being rebuilt.
+        """
         if not self.exact:
             raise _not_now()
         return self._data_end
 
     def producer(self, producer_id: int) -> ProducerState | None:
-        """What is known of a producer."""
         return self._producers.get(producer_id)
 
     def term_of(self, offset: int) -> int:
-        """Term of the batch that holds `offset`; 0 when that lies before the table."""
+        """Return the term of the batch that holds `offset`, or 0 if it precedes the term table."""
         found = bisect_right(self._term_starts, offset) - 1
         return self._terms[found] if found >= 0 else 0
 
     def apply(self, header: BatchHeader) -> StateUndo | None:
-        """Take up an appended batch; returns what `undo` needs, None while the state is not exact."""
+        """Apply an appended batch. Return its undo record, or None while the state is not exact."""
         if not self._terms or header.term != self._terms[-1]:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
             self._terms.append(header.term)
@@ -214,12 +216,14 @@ class LogState:
         return ProducerUndo(producer_id, before, evicted)
 
     def undo(self, undo: StateUndo | None) -> None:
-        """Take back the newest change, or forget everything when that is not possible. Terms are
-        taken back by `truncate_terms`."""
+        """Revert the newest `apply`, or call `forget` if there is no undo record.
+
+        This does not revert the terms. `truncate_terms` does.
+        """
         if not self.exact:
             return
         if undo is None:
-            # It was applied while the state was being rebuilt: nobody knows what it changed.
+            # The batch was applied while the state was being rebuilt, so its effect is unknown.
             self.forget()
             return
         self._data_end = undo.data_end
@@ -240,7 +244,7 @@ class LogState:
         del self._terms[keep:], self._term_starts[keep:]
 
     def forget_terms_below(self, start: int) -> None:
-        """Forget terms that end below `start` - 1: the log begins at `start`."""
+        """Forget the terms that end below `start` - 1, for a log that now begins at `start`."""
         first = max(0, bisect_right(self._term_starts, start - 1) - 1)
         del self._terms[:first], self._term_starts[:first]
 
@@ -250,7 +254,7 @@ class LogState:
         self.exact = False
 
     def adopt(self, rebuilt: LogState) -> None:
-        """Take all but the terms from a state that was folded anew up to the same end."""
+        """Take everything but the terms from a state that was rebuilt up to the same end."""
         self._producers = rebuilt._producers
         self._order_lost = rebuilt._order_lost
         self._data_end = rebuilt._data_end
@@ -259,10 +263,10 @@ class LogState:
     def check_sequence(
         self, producer_id: int, epoch: int, base_sequence: int, count: int
     ) -> Fresh | Duplicate:
-        """Judge a batch of `count` records before it is appended.
+        """Check the epoch and sequence number of a batch of `count` records before it is appended.
 
-        Raises StreamlogError: PRODUCER_FENCED, OUT_OF_ORDER_SEQUENCE (with expected_sequence),
-        DUPLICATE_SEQUENCE, OVERLOADED (the table is being rebuilt).
+        Raises StreamlogError with PRODUCER_FENCED, OUT_OF_ORDER_SEQUENCE (with expected_sequence),
+        DUPLICATE_SEQUENCE, or OVERLOADED while the table is being rebuilt.
         """
         if not self.exact:
             raise _not_now()
@@ -295,7 +299,7 @@ class LogState:
         raise _out_of_order(producer_id, epoch, base_sequence, expected)
 
     def freeze(self, end_offset: int) -> FrozenLogState | None:
-        """The state now; None while it is rebuilt."""
+        """Return a copy of the current state, or None while it is being rebuilt."""
         if not self.exact:
             return None
         return FrozenLogState(end_offset, tuple(self.terms), dict(self._producers), self._data_end)
@@ -312,7 +316,7 @@ class LogState:
 
 
 def thaw(frozen: FrozenLogState) -> LogState:
-    """A state to go on from."""
+    """Return a mutable state that continues from a frozen one."""
     return LogState(frozen.terms, frozen.producers, frozen.data_end)
 
 
@@ -331,8 +335,10 @@ def _out_of_order(producer_id: int, epoch: int, found: int, expected: int) -> St
 
 
 def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
-    """State and exclusive end offset from a LogStateSnapshot. Raises DamagedFile,
-    UnknownVersion; `where` names the place in them."""
+    """Parse a LogStateSnapshot, and return the state and its exclusive end offset.
+
+    Raises DamagedFile or UnknownVersion, with `where` as the location.
+    """
     try:
         message = batch_pb2.LogStateSnapshot.FromString(data)
     except DecodeError as error:

@@ -1,13 +1,13 @@
-"""The newest frames of a log in memory: what is not written yet, and a while longer.
+"""Keeps the newest frames of a log in memory, both unwritten and recently written ones.
 
-A frame enters when it is appended, so reads see it at once; its bytes were checked on the way in
-and need no second check. Frames that are not yet written to their segment stay; written ones stay
-as long as the node's budget (`TailMemory`) allows, oldest first out across all logs: tailing
-consumers and followers are served without the disk. Each frame also keeps what undoes it, so a
-truncation within the tail is exact and needs no I/O.
+A frame enters the tail when it is appended, so reads see it immediately. Its bytes were checked on
+arrival and need no second check. Frames that are not yet written to their segment always stay.
+Written frames stay as long as the node's budget (`TailMemory`) allows, and the oldest of all logs
+is evicted first. Consumers and followers near the end of the log are thus served without disk
+reads. Each frame also has an undo record, so a truncation within the tail is exact and needs no
+I/O.
 
-Invariant: the tail is contiguous and reaches to the log's end; written frames come before
-unwritten ones.
+Invariant: the tail is contiguous and reaches the log's end. Written frames precede unwritten ones.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from streamlog.storage.segments.log_state import StateUndo
 TAIL_BYTES_MAX: Final = 32 * 1024 * 1024
 """Default budget of a node for written frames that stay in memory."""
 FRAME_OVERHEAD_BYTES: Final = 400
-"""What a frame costs besides its bytes."""
+"""The memory that a frame takes in addition to its bytes."""
 
 _COMPACT_AT: Final = 256
 
@@ -42,11 +42,11 @@ class TailFrame:
     max_timestamp_before: int
     undo: StateUndo | None
     alive: bool = True
-    """It is still in its tail."""
+    """Whether the frame is still in its tail."""
 
 
 class TailMemory:
-    """The node's budget for written frames of all tails: first written, first out."""
+    """The node's memory budget for the written frames of all tails, evicted in FIFO order."""
 
     def __init__(self, limit_bytes: int = TAIL_BYTES_MAX) -> None:
         self.limit_bytes = limit_bytes
@@ -54,7 +54,7 @@ class TailMemory:
         self._written: deque[tuple[LogTail, TailFrame]] = deque()
 
     def add(self, tail: LogTail, frames: Sequence[TailFrame]) -> None:
-        """Take up written frames of a tail; older ones leave when the budget is spent."""
+        """Count a tail's newly written frames, and evict the oldest while over the budget."""
         for frame in frames:
             self._written.append((tail, frame))
             self.used_bytes += len(frame.frame) + FRAME_OVERHEAD_BYTES
@@ -63,17 +63,17 @@ class TailMemory:
             if oldest.alive:
                 owner.drop_oldest(oldest)
                 self.forget(oldest)
-                # The tail forgets the frame itself only now and then; its bytes go at once.
+                # The tail compacts its list only occasionally, so release the bytes now.
                 oldest.frame = b""
 
     def forget(self, frame: TailFrame) -> None:
-        """Give back the memory of a written frame that left its tail."""
+        """Stop counting a written frame that has left its tail."""
         frame.alive = False
         self.used_bytes -= len(frame.frame) + FRAME_OVERHEAD_BYTES
 
 
 class LogTail:
-    """The tail of one log."""
+    """The newest frames of one log, in memory."""
 
     def __init__(self, memory: TailMemory) -> None:
         self._memory = memory
@@ -101,8 +101,7 @@ class LogTail:
         self.pending_bytes += len(frame.frame)
 
     def next_run(self, end: int, bytes_max: int, frames_max: int) -> list[TailFrame]:
-        """The oldest unwritten frames of one segment, none that begins at or above `end`; may be
-        empty."""
+        """Return the oldest unwritten frames that share a segment and begin below `end`, if any."""
         run: list[TailFrame] = []
         size = 0
         for frame in self._frames[self._written : self._written + frames_max]:
@@ -118,7 +117,7 @@ class LogTail:
         return run
 
     def mark_written(self, run: Sequence[TailFrame]) -> None:
-        """Note that a run, as `next_run` gave it, is in its file."""
+        """Note that a run returned by `next_run` has been written to its file."""
         invariant(
             self._frames[self._written : self._written + len(run)] == list(run),
             "runs are written in order",
@@ -128,7 +127,7 @@ class LogTail:
         self._memory.add(self, run)
 
     def pop_from(self, end: int) -> list[TailFrame]:
-        """Remove the frames whose base is at or above `end`; newest first."""
+        """Remove the frames whose base is at or above `end`, and return them newest first."""
         keep = max(self._head, bisect_left(self._bases, end, self._head))
         removed = self._frames[keep:]
         for index, frame in enumerate(removed, keep):
@@ -143,8 +142,11 @@ class LogTail:
         return removed
 
     def collect(self, start: int, end: int, max_bytes: int) -> list[bytes]:
-        """Frames from the one that holds `start`, which must be in the tail, none that begins at
-        or above `end`, at most `max_bytes` but at least one."""
+        """Return frames from the one that holds `start`, which must be in the tail.
+
+        No frame begins at or above `end`. The first frame is returned even if it exceeds
+        `max_bytes`.
+        """
         index = bisect_right(self._bases, start, self._head) - 1
         invariant(index >= self._head, "the tail holds the offset", start=start)
         stop = bisect_left(self._bases, end, index)
@@ -160,7 +162,10 @@ class LogTail:
         return found
 
     def data_end_before(self, offset: int) -> int | None:
-        """Offset after the last data record below a frame's base; None when memory does not say."""
+        """Return the offset after the last data record below the frame that begins at `offset`.
+
+        Return None if the tail does not have that information.
+        """
         index = bisect_left(self._bases, offset, self._head)
         if index == len(self._bases) or self._bases[index] != offset:
             return None
@@ -168,11 +173,11 @@ class LogTail:
         return None if undo is None else undo.data_end
 
     def frames_from(self, offset: int) -> list[bytes]:
-        """Every frame whose base is at or above `offset`."""
+        """Return every frame whose base is at or above `offset`."""
         return [f.frame for f in self._frames[bisect_left(self._bases, offset, self._head) :]]
 
     def drop_oldest(self, frame: TailFrame) -> None:
-        """Drop the oldest frame; called by TailMemory when the budget is spent."""
+        """Drop the oldest frame. TailMemory calls this when the budget is exceeded."""
         invariant(
             self._head < self._written and self._frames[self._head] is frame,
             "frames leave a tail oldest first",
@@ -184,5 +189,5 @@ class LogTail:
             self._head = 0
 
     def clear(self) -> None:
-        """Give the memory back: the log is closed."""
+        """Release all frames, because the log is being closed."""
         self.pop_from(-1)

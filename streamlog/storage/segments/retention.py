@@ -1,11 +1,13 @@
-"""Which whole segments of a log may go, by age and by size. No I/O.
+"""Decides which segments of a log may be deleted, by age and by size. It does no I/O.
 
-A segment's age is that of its newest record, as its timestamp says. A timestamp that lies in the
-future stands for the moment at which the segment was closed, so that it keeps nothing for ever; only
-then does that moment count, which a clock that was wrong may have noted. The segment that is written to never goes; one that grew too old without being full is closed first
+A segment's age is determined by the timestamp of its newest record. If that timestamp is in the
+future or missing, the time at which the segment was closed is used instead, so that no segment is
+kept forever. The closing time is used only then, because a wrong clock may have recorded it.
+
+The active segment is never deleted. If it becomes too old without being full, it is closed first
 (`is_stale`).
 
-Invariant: what goes is a prefix of the log, in whole segments.
+Invariant: only a prefix of the log is deleted, in whole segments.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ UNLIMITED: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class RetentionPolicy:
-    """What a topic keeps; UNLIMITED keeps everything."""
+    """A topic's retention limits. UNLIMITED disables a limit."""
 
     age_ms: int
     size_bytes: int
@@ -30,7 +32,7 @@ class RetentionPolicy:
 
 @dataclass(frozen=True, slots=True)
 class SegmentExtent:
-    """One segment, as far as retention looks at it."""
+    """The properties of one segment that retention depends on."""
 
     end: int
     """Exclusive end offset."""
@@ -38,19 +40,19 @@ class SegmentExtent:
     max_timestamp_ms: int
     """Largest timestamp of its records, NO_TIMESTAMP without any."""
     created_at_ms: int
-    """Wall clock when it was begun."""
+    """The wall-clock time at which the segment was created."""
 
 
 def retained_from(
     segments: Sequence[SegmentExtent], start: int, policy: RetentionPolicy, now_ms: int
 ) -> int:
-    """The offset from which on the log is kept; `start` when nothing may go.
+    """Return the first offset to keep, which is `start` if nothing may be deleted.
 
     Args:
-        segments: all of the log, ascending; the last is the one that is written to.
-        start: first offset of the log now.
-        policy: what to keep.
-        now_ms: Unix milliseconds.
+        segments: all segments in ascending order. The last is the active one.
+        start: the log's current first offset.
+        policy: the retention limits.
+        now_ms: the time in Unix milliseconds.
     """
     left_bytes = sum(segment.size_bytes for segment in segments)
     for segment, following in itertools.pairwise(segments):
@@ -69,8 +71,10 @@ def retained_from(
 def is_stale(
     segment: SegmentExtent, policy: RetentionPolicy, segment_age_ms: int, now_ms: int
 ) -> bool:
-    """Whether the segment that is written to should be closed although it is not full: it is older
-    than the topic's segments may become, or holds only records that may go."""
+    """Return whether the active segment should be closed although it is not full.
+
+    That is the case if it has reached `segment_age_ms`, or if all of its records have expired.
+    """
     if now_ms - segment.created_at_ms >= segment_age_ms:
         return True
     if policy.age_ms == UNLIMITED or segment.max_timestamp_ms == NO_TIMESTAMP:

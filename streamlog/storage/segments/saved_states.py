@@ -1,6 +1,7 @@
-"""The `.state` files of one log: its state at the ends of sealed segments, and at its start.
+"""Manages a log's `.state` files: the log state at the end of sealed segments and at the start.
 
-Recovery begins at the newest, and so does a truncation that memory can not undo.
+Recovery begins from the newest one. So does the rebuild after a truncation that cannot be undone in
+memory.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from streamlog.storage.segments.segment_file import STATE, file_name
 
 
 class SavedStates:
-    """States by end offset: those in files, and those that wait for `save_pending`."""
+    """A log's states by end offset, both saved ones and those waiting for `save_pending`."""
 
     def __init__(self, directory: SegmentDirectory) -> None:
         self._directory = directory
@@ -27,7 +28,7 @@ class SavedStates:
         self._saved: dict[int, None] = {}
 
     def add(self, frozen: FrozenLogState) -> None:
-        """Save it with the next checkpoint."""
+        """Queue a state to be saved with the next checkpoint."""
         self._pending[frozen.end_offset] = frozen
 
     def found(self, end: int) -> None:
@@ -41,7 +42,7 @@ class SavedStates:
             self._discard(above)
 
     async def save(self, end: int, content: bytes) -> None:
-        """Write a serialized state; durable when it returns. Raises OSError."""
+        """Write a serialized state, which is durable on return. Raises OSError."""
         directory = self._directory
         path = directory.path_of(end, STATE)
         disk, identity = directory.resources.disk, directory.identity
@@ -49,7 +50,7 @@ class SavedStates:
         self._saved[end] = None
 
     async def save_pending(self) -> None:
-        """Write those that wait, as far as no truncation takes them away. Raises OSError."""
+        """Write the queued states, and discard any that is truncated meanwhile. Raises OSError."""
         for end, frozen in list(self._pending.items()):
             await self.save(end, frozen.serialize())
             if self._pending.get(end) is frozen:
@@ -58,8 +59,10 @@ class SavedStates:
                 self._discard(end)
 
     async def newest(self, first: int, last: int) -> tuple[LogState, int] | None:
-        """The newest sound state that ends in [first, last], and its end. Raises UnknownVersion,
-        OSError."""
+        """Return the newest valid state that ends in [first, last] and its end, or None.
+
+        Raises UnknownVersion or OSError.
+        """
         for end in sorted({*self._saved, *self._pending}, reverse=True):
             if first <= end <= last:
                 state = await self._load(end)
@@ -78,7 +81,7 @@ class SavedStates:
         self._directory.obsolete[file_name(end, STATE)] = None
 
     async def _load(self, end: int) -> LogState | None:
-        """The state, None when it is damaged."""
+        """Return the state that ends at `end`, or None if its file is missing or damaged."""
         frozen = self._pending.get(end)
         if frozen is not None:
             return thaw(frozen)

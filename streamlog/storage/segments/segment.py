@@ -1,22 +1,22 @@
-"""One segment of a log, from its first byte to its deletion.
+"""Implements one segment of a log, from its creation to its deletion.
 
-    create          an empty segment, in memory only
-    append, seal    frames at its end, until the log begins another; their bytes are in the log's tail
-    write           bytes to the file, which appears with the first of them
-    save_index      of a sealed segment: from then on the index may leave memory
-    read            from the file, with every byte checked; for consumers, followers and scrubbing
-    truncate, cut   in memory at once, in the file when the truncation is durable
-    stage_copy, replace_by_copy    repair with another replica's bytes
-    retire, delete  the file goes after a truncation, or when the log's start has passed it
+    create          make an empty segment, in memory only
+    append, seal    add frames until the log begins another segment; the log's tail has the bytes
+    write           write bytes to the file, which the first write creates
+    save_index      save a sealed segment's index, which may then be evicted from memory
+    read            read from the file and check every byte, for consumers, followers and scrubbing
+    truncate, cut   truncate in memory at once, and cut the file when the truncation is durable
+    stage_copy, replace_by_copy    repair the file with another replica's bytes
+    retire, delete  remove the file after a truncation, or when the log's start has passed it
 
-The order of the steps is the log's (`segment_log`); after a start the log finds its segments again
-with `open` and `scan`.
+`segment_log` decides the order of these steps. After a restart, the log loads its segments with
+`open` and `scan`.
 
-The bytes of a committed range are the same on every replica, terms, offsets and checksums included.
-So a copy is accepted if it has the offsets and the terms that this log knows of the range, and every
-frame passes its check. It is written beside the old file, fsynced, and renamed over it: a crash
-leaves the one or the other. Where a whole file is missing, the one before it seems to reach up to
-the one after it; its copy then fills the gap.
+The bytes of a committed range are identical on every replica, including terms, offsets and
+checksums. A copy is therefore accepted if its offsets and terms match those that this log knows for
+the range, and every frame passes its check. The copy is written next to the old file, fsynced, and
+renamed over it, so a crash leaves one or the other. If a whole file is missing, the preceding
+segment appears to extend to the following one, and its copy then fills the gap.
 """
 
 from __future__ import annotations
@@ -66,13 +66,18 @@ _LOST_ERRNOS: Final = frozenset((errno.EIO, errno.ENOENT))
 Copy = tuple[tuple[EntryMeta, ...], bytes]
 """Entries whose checksums were checked, and their frames."""
 FetchCopy = Callable[[Offset, Offset], Awaitable[Copy]]
-"""Some frames from the first offset on, at most up to the second; never none."""
+"""Fetches at least one frame, from the first offset up to at most the second."""
 
 
 @dataclass(slots=True, eq=False)
 class Segment:
-    """Invariants: the active segment has its index in memory; `size` and `index` of a segment
-    whose `exact` is False wait for `load_index` (a truncation fell into it, below the tail)."""
+    """One segment file of a log, with its index.
+
+    Invariants:
+    - The active segment has its index in memory.
+    - `exact` is False after a truncation into this segment below the in-memory tail. `size` and
+      `index` are then invalid until `load_index` has run.
+    """
 
     directory: SegmentDirectory
     base: int
@@ -85,9 +90,9 @@ class Segment:
     sealed: bool = False
     exact: bool = True
     index_saved: bool = False
-    """The index files hold this segment's index: it may leave memory."""
+    """Whether the index files are up to date, so that the index may be evicted from memory."""
     file_extent: int = 0
-    """Bytes that were handed to the file; 0: there is no file yet."""
+    """The number of bytes handed to the file, or 0 if there is no file yet."""
     cut_to: int | None = None
     """The file must be cut to this size before anything is written to it."""
     last_timestamp_ms: int | None = None
@@ -95,15 +100,17 @@ class Segment:
 
     @classmethod
     def create(cls, directory: SegmentDirectory, base: int) -> Segment:
-        """An empty segment that is appended to."""
+        """Create an empty active segment in memory."""
         segment = cls(directory, base, base, 0, directory.resources.clock.wall_ms())
         segment._empty()
         return segment
 
     @classmethod
     async def open(cls, directory: SegmentDirectory, base: int, end: int) -> Segment:
-        """A sealed segment by its head and its size; the rest is checked when it is read. Raises
-        DamagedFile, OSError."""
+        """Open a sealed segment from its header and size alone. Raises DamagedFile or OSError.
+
+        Its frames are checked when they are read.
+        """
         path = directory.path_of(base)
         async with directory.resources.files.use(path) as file:
             info = decode_segment_info(path, await file.read(0, SEGMENT_INFO_BYTES))
@@ -129,10 +136,10 @@ class Segment:
         position: int | None,
         visit: Callable[[BatchHeader], object],
     ) -> Segment:
-        """A segment whose frames are all checked, up to the offset `end`; the file is to be cut
-        there. `position`: of `end` in the segment that is appended to, None for a sealed one.
+        """Open a segment and check all its frames up to `end`, where the file will later be cut.
 
-        Raises as `scan_segment`.
+        For the active segment, `position` is the byte position of `end`. For a sealed one it is
+        None. Raises the same errors as `scan_segment`.
         """
         async with directory.resources.files.use(directory.path_of(base)) as file:
             scanned = await scan_segment(
@@ -161,7 +168,7 @@ class Segment:
 
     @property
     def max_timestamp_ms(self) -> int | None:
-        """Largest timestamp of its data batches, NO_TIMESTAMP without any; None: not known."""
+        """The largest timestamp of its data batches: NO_TIMESTAMP if it has none, None if unknown."""
         if self.index is not None:
             return self.index.max_timestamp_ms
         if self.end == self.base:
@@ -171,7 +178,7 @@ class Segment:
     # Appending.
 
     def append(self, header: BatchHeader, frame: bytes) -> None:
-        """Take a frame at the end."""
+        """Add a frame to the index and advance the end. This does not write the frame."""
         assert self.index is not None
         control = header.format_and_flags & CONTROL
         timestamp_ms = None if control else header.max_timestamp_ms
@@ -180,7 +187,7 @@ class Segment:
         self.size += len(frame)
 
     def seal(self) -> None:
-        """Close the index: nothing is appended any more."""
+        """Close the index. Nothing can be appended afterwards."""
         assert self.index is not None
         self.index.seal(self.end, self.size)
         self.sealed = True
@@ -201,7 +208,7 @@ class Segment:
             await file.write(position, buffers)
 
     async def save_index(self) -> None:
-        """Write the index files of a sealed segment; durable when it returns. Raises OSError."""
+        """Write the index files of a sealed segment, which are durable on return. Raises OSError."""
         directory, index = self.directory, self.index
         assert index is not None
         moment = directory.truncations
@@ -219,7 +226,7 @@ class Segment:
     # Reading.
 
     def read_nowait(self, start: int, end: int, max_bytes: int, readable_to: int) -> bytes | None:
-        """As `read`; None also when it would wait."""
+        """Read like `read`, but also return None if the read would have to wait."""
         file = self.directory.resources.files.peek(self.directory.path_of(self.base))
         if self.index is None or file is None:
             return None
@@ -231,10 +238,11 @@ class Segment:
         return self._extract(plan, data, start, end, max_bytes)
 
     async def read(self, start: int, end: int, max_bytes: int, readable_to: int) -> bytes | None:
-        """Checked frames from the one that holds `start`, none that begins at or above `end`;
-        `readable_to`: position up to which they are in the file.
+        """Return checked frames, from the one that holds `start` to the last that begins below
+        `end`.
 
-        None when the log may have changed meanwhile: look again. Raises LogCorrupt.
+        `readable_to` is the byte position up to which frames are in the file. Return None if the
+        log may have changed meanwhile, in which case the caller must retry. Raises LogCorrupt.
         """
         directory = self.directory
         if self.index is None:
@@ -258,8 +266,10 @@ class Segment:
         return self._extract(plan, data, start, end, max_bytes)
 
     async def load_index(self) -> None:
-        """Bring the index into memory: from its files, or from the segment itself. Nothing happens
-        when the log changed meanwhile. Raises LogCorrupt."""
+        """Load the index from its files, or rebuild it from the segment. Raises LogCorrupt.
+
+        The call has no effect if the log is truncated meanwhile.
+        """
         directory = self.directory
         moment = directory.truncations
         index = await self._load_saved_index() if self.index_saved else None
@@ -279,8 +289,11 @@ class Segment:
     # Truncation.
 
     def truncate(self, end: int, first: TailFrame | None) -> None:
-        """Forget the frames from `end` on; `first` of them. None: memory does not know the place,
-        `load_index` finds it in the file."""
+        """Drop the frames from `end` on, in memory.
+
+        `first` is the first dropped frame. If it is None, the byte position is unknown and
+        `load_index` finds it in the file.
+        """
         self._retire_index()
         if self.base == end:
             self._empty()
@@ -307,8 +320,11 @@ class Segment:
     # Repair.
 
     async def stage_copy(self, fetch: FetchCopy) -> int:
-        """Write a copy of the sealed segment beside the file; returns its size. Raises LogCorrupt
-        when it is not of this range, OSError, and what `fetch` raises."""
+        """Write a copy of the sealed segment next to its file, and return the copy's size.
+
+        Raises LogCorrupt if the copy does not match this range, OSError, or whatever `fetch`
+        raises.
+        """
         disk = self.directory.resources.disk
         await self.remove_staged_copy()
         file = await disk.open(self._staged_path, create=True)
@@ -331,8 +347,10 @@ class Segment:
         return position
 
     async def replace_by_copy(self, size: int) -> None:
-        """Put the staged copy in the file's place. Called while nothing else works on the files.
-        Raises OSError."""
+        """Replace the file with the staged copy. Raises OSError.
+
+        The caller must have exclusive use of the log's files.
+        """
         directory, resources = self.directory, self.directory.resources
         path = directory.path_of(self.base)
         await resources.files.forget(path)
@@ -341,17 +359,17 @@ class Segment:
         self.size = self.file_extent = size
         self.exact, self.cut_to = True, None
         resources.indexes.forget(self)
-        self.index, self.index_saved = None, False  # made anew from the file when needed
+        self.index, self.index_saved = None, False  # rebuilt from the file when needed
 
     async def remove_staged_copy(self) -> None:
         """Remove a copy that is not used. Raises OSError."""
         with suppress(FileNotFoundError):
             await self.directory.resources.disk.remove(self._staged_path)
 
-    # The end.
+    # Removal.
 
     def retire(self) -> None:
-        """Have the files removed when the truncation is durable that took all of the segment."""
+        """Mark the files for removal once the truncation that dropped this segment is durable."""
         self._retire_index()
         if self.file_extent:
             self.directory.obsolete[file_name(self.base, SEGMENT)] = None
@@ -361,13 +379,13 @@ class Segment:
         for kind in (SEGMENT, INDEX, TIME_INDEX):
             await self.directory.remove(file_name(self.base, kind))
 
-    # Inside.
+    # Private helpers.
 
     def _head(self) -> bytes:
         return SegmentInfo(self.directory.identity, self.base, self.created_at_ms).encode()
 
     def _empty(self) -> None:
-        """Begin anew; the head in the file, if there is one, stays."""
+        """Reset the segment to empty. An existing file keeps its header."""
         self.end, self.size = self.base, SEGMENT_INFO_BYTES
         self.sealed, self.exact = False, True
         interval = self.directory.settings().index_interval_bytes
@@ -386,7 +404,7 @@ class Segment:
         self.index_saved = False
 
     async def _load_saved_index(self) -> SegmentIndex | None:
-        """From the index files; None when they are missing, damaged, or of another content."""
+        """Load the index files. Return None if they are missing, damaged or do not match."""
         directory = self.directory
         try:
             index = await load_index(
@@ -408,7 +426,10 @@ class Segment:
         return index
 
     async def _rebuild_index(self) -> SegmentIndex | None:
-        """From the segment's file; None when the log changed meanwhile. Raises LogCorrupt."""
+        """Rebuild the index by scanning the file. Raises LogCorrupt.
+
+        Return None if the scan failed and the log was truncated meanwhile.
+        """
         directory = self.directory
         moment = directory.truncations
         path = directory.path_of(self.base)
@@ -449,7 +470,7 @@ class Segment:
 
     @property
     def _staged_path(self) -> str:
-        """Recovery removes what a crash left of it, as of all files of this suffix."""
+        """The path of a staged copy. After a crash, recovery removes all files with this suffix."""
         return f"{self.directory.path_of(self.base)}.{TEMPORARY}"
 
     def _check_copy(self, entries: tuple[EntryMeta, ...], at: int) -> None:

@@ -1,7 +1,7 @@
-"""The directory of one log's segments, and what they share: an identity, and the log's terms.
+"""Represents the directory of one log's segments, with the identity and terms that they share.
 
-Names that a truncation made obsolete wait in `obsolete` until the truncation is durable. What was
-written, made or removed is remembered until `sync`.
+Files that a truncation made obsolete wait in `obsolete` until the truncation is durable. Written,
+created and removed files are remembered until `sync`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from streamlog.storage.segments.segment_resources import SegmentResources, Setti
 
 
 class SegmentDirectory:
-    """Files of one log, all of the same generation."""
+    """The files of one generation of one log."""
 
     def __init__(
         self,
@@ -30,8 +30,9 @@ class SegmentDirectory:
         identity: SegmentIdentity,
         settings: SettingsSource,
     ) -> None:
-        """`settings` is asked again whenever a segment may be full: topics' settings change, and a
-        node opens its logs before it knows the topics."""
+        """`settings` is called whenever a segment may be full, because topic settings can change
+        and a node opens its logs before it knows the topics.
+        """
         self.resources = resources
         self.path = path
         self.identity = identity
@@ -39,19 +40,18 @@ class SegmentDirectory:
         self.state = LogState()
         """Terms and producers up to the log's end."""
         self.truncations = 0
-        """How often the log was truncated, or lost files at its front: whoever waited looks
-        again."""
+        """Counts truncations and moves of the start. Code that awaits compares it to detect either.
+        """
         self.closed = False
-        """The files may be gone, and nothing is wrong with that."""
+        """Whether the log is closed. Missing files then do not count as damage."""
         self.obsolete: dict[str, None] = {}
         """Names of files to remove before anything is written."""
         self.names_changed = False
-        """Files were made or removed since the last `sync`."""
+        """Whether files were created or removed since the last `sync`."""
         self.written: dict[str, None] = {}
         """Names of files that were written since the last `sync`."""
 
     def path_of(self, offset: int, suffix: str = SEGMENT) -> str:
-        """Path of one of the files."""
         return f"{self.path}/{file_name(offset, suffix)}"
 
     async def remove(self, name: str) -> None:
@@ -76,12 +76,14 @@ class SegmentDirectory:
             self.names_changed = False
 
     def has_entry(self, offset: int, term: int) -> bool:
-        """Whether the log's entry at `offset` is of that term, as far as is known: entries of one
-        offset and term are the same."""
+        """Return whether the log's entry at `offset` has this term, or its term is unknown.
+
+        Entries with the same offset and term are identical.
+        """
         return self.state.term_of(offset) in {0, term}
 
     def check_term(self, header: BatchHeader, position: int = 0) -> None:
-        """Raise CorruptFrame, at `position`, for a frame of another term than the log has there."""
+        """Raise CorruptFrame, at `position`, if the frame's term differs from the log's there."""
         if not self.has_entry(header.base_offset, header.term):
             known = self.state.term_of(header.base_offset)
             raise CorruptFrame(position, f"is of term {header.term}, not {known}")
@@ -93,8 +95,11 @@ class SegmentDirectory:
         self.check_term(header, position)
 
     def damaged(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
-        """The error of a read of the segment [base, end). It is reported, to be repaired, unless
-        the log was closed meanwhile: it was deleted, or a copy took its place."""
+        """Report the segment [base, end) for repair, and return the error for the failed read.
+
+        Nothing is reported if the log has meanwhile been closed, because it was deleted or
+        replaced.
+        """
         group_id = self.identity.group_id
         if not self.closed:
             self.resources.damage.report(

@@ -1,12 +1,12 @@
-"""Names of a log's files, and the identity that every segment file begins with.
+"""Defines the names of a log's files, and the header that identifies every segment file.
 
-A segment file is a serialized `streamlog.v1.BatchSet`: first `SegmentInfo segment = 2`, then the
-frames of `batches = 1` (see `streamlog/model/batch`), at sealing maybe `SegmentFooter footer = 3`.
-SegmentInfo has one fixed encoding (docs/internals/formats.md).
+A segment file is a serialized `streamlog.v1.BatchSet`. It begins with `SegmentInfo segment = 2`,
+followed by the frames of `batches = 1` (see `streamlog/model/batch`). A sealed file may end with
+`SegmentFooter footer = 3`. SegmentInfo has one fixed encoding (docs/internals/formats.md).
 
-A file is named after the offset at which it begins, 20 digits, and lives in the directory of its
-group. Files beside it have the same number: `.index` and `.timeindex` belong to the segment of
-that number, `.state` is the log's state of the prefix that ends there.
+A segment file is named after its first offset, in 20 digits, and is stored in the directory of its
+Raft group. The `.index` and `.timeindex` files with the same number belong to that segment. A
+`.state` file holds the log state of the prefix that ends at its number.
 """
 
 from __future__ import annotations
@@ -42,19 +42,19 @@ _REST_TAGS: Final = (0x15, 0x19, 0x21, 0x29, 0x35, 0x39, 0x41, 0x49)
 
 @dataclass(frozen=True, slots=True)
 class SegmentIdentity:
-    """Whose log a segment file is a part of."""
+    """Identifies the log that a segment file belongs to."""
 
     cluster_id: int
     """128 bits."""
     topic_id: int
-    """The topic's, or the group's id for logs outside topics."""
+    """The topic's id, or the Raft group's id for logs outside topics."""
     partition: int
     group_id: GroupId
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentInfo:
-    """What a segment file says of itself."""
+    """The header of a segment file."""
 
     identity: SegmentIdentity
     base_offset: int
@@ -62,7 +62,7 @@ class SegmentInfo:
     """Wall clock of the node, Unix milliseconds."""
 
     def encode(self) -> bytes:
-        """The first 71 bytes of the file."""
+        """Return the first 71 bytes of the file."""
         identity = self.identity
         values = (
             SEGMENT_FORMAT_VERSION,
@@ -80,28 +80,28 @@ class SegmentInfo:
 
 @value_object
 class SegmentPlace:
-    """Where a run of frames lies in a segment file."""
+    """The location of a run of frames in a segment file."""
 
     segment_base: Offset
     """Base offset of the segment, which names its file."""
     position: int
     """Byte position of the first frame."""
     length: int
-    """Bytes."""
+    """The length in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentCheckpoint:
-    """What of a log was durable in its segment files at some moment."""
+    """The end up to which a log was durable in its segment files at some moment."""
 
     end: LogPosition
     segment_base: Offset
     position: int
-    """Bytes of the last segment that hold [.., end)."""
+    """The byte position of `end` in the last segment."""
 
 
 def decode_segment_info(path: str, data: bytes) -> SegmentInfo:
-    """From the first bytes of a file. Raises DamagedFile, UnknownVersion."""
+    """Decode the header from the first bytes of a file. Raises DamagedFile or UnknownVersion."""
     if len(data) < SEGMENT_INFO_BYTES:
         raise DamagedFile(path, f"{len(data)} bytes, too few for a segment's head")
     begin, crc_tag, checksum = _HEAD.unpack_from(data)
@@ -128,9 +128,9 @@ def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base
 
 
 def check_place(header: BatchHeader, identity: SegmentIdentity, base: int, position: int) -> None:
-    """Raise CorruptFrame, at `position`, unless the frame is of this log and begins at `base`.
+    """Raise CorruptFrame, at `position`, unless the frame belongs to this log and begins at `base`.
 
-    A frame whose checksum is right may still be one that was meant for another place.
+    A frame with a valid checksum may still have been meant for another location.
     """
     if (header.topic_id, header.partition) != (identity.topic_id, identity.partition):
         raise CorruptFrame(position, f"is of topic {header.topic_id}, partition {header.partition}")
@@ -139,12 +139,12 @@ def check_place(header: BatchHeader, identity: SegmentIdentity, base: int, posit
 
 
 def file_name(offset: int, suffix: str) -> str:
-    """Name of a file of a log."""
+    """Return the name of the log file with this offset and suffix."""
     return f"{offset:020d}.{suffix}"
 
 
 def parse_file_name(name: str) -> tuple[int, str] | None:
-    """Offset and suffix; None for names that no log file has."""
+    """Return the offset and suffix in a file name, or None if it is not a log file's name."""
     number, _, suffix = name.partition(".")
     if suffix in _SUFFIXES and len(number) == 20 and number.isdecimal():
         return int(number), suffix

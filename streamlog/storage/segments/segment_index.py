@@ -1,23 +1,26 @@
-"""The sparse indexes of one segment: offset to position, time to offset.
+"""Implements a segment's two sparse indexes: offset to byte position, and time to offset.
 
-The bytes of a segment are cut into ranges of whole frames, at most `interval` bytes each unless
-one frame is longer. An offset entry stands at the beginning of each range and carries the CRC32C
-of the range *before* it, so that a read of many small frames is checked range by range. Entry 0
-stands at the first frame (its range is the SegmentInfo); a sealed index ends with an entry at the
-end of the data.
+A segment is divided into ranges of whole frames. A range has at most `interval` bytes, unless it is
+a single longer frame. An offset entry marks the beginning of each range and carries the CRC32C of
+the range *before* it, so that a read of many small frames is checked range by range. Entry 0 marks
+the first frame, and the range before it is the SegmentInfo. A sealed index ends with an entry at
+the end of the data.
 
     range k = [positions[k], positions[k + 1]),   its CRC32C is crcs[k + 1]
 
-A time entry (t, o) says: in the range that begins at offset o, the largest timestamp of the
-segment's data batches rises to t. Timestamps ascend strictly, so the first batch at or after a
-time lies in the range of the first entry with t at or above it. Control batches do not count.
+A time entry (t, o) means that the largest timestamp of the segment's data batches rises to t within
+the range that begins at offset o. These timestamps ascend strictly, so the first batch at or after
+a given time is in the range of the first entry whose t is at or above that time. Control batches do
+not count.
 
-On disk both are sealed files (docs/internals/formats.md): a head, with a CRC32C of its own so that it can be
-read alone, then columns. One that is missing or damaged is rebuilt from the segment.
+On disk both indexes are sealed files (docs/internals/formats.md). Each has a header, with its own
+CRC32C so that it can be read alone, followed by columns. A missing or damaged index is rebuilt from
+the segment.
 
-Memory: 16 bytes a range and as much a time entry; at 16 KiB a range 1 to 2 MiB per GiB.
+Each range and each time entry takes 16 bytes of memory. With ranges of 16 KiB, that is 1 to 2 MiB
+per GiB of data.
 
-Invariant: offsets and positions ascend strictly (the end entry of an empty segment aside).
+Invariant: offsets and positions ascend strictly, except for the end entry of an empty segment.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ _HEAD_CRC = struct.Struct("<I")
 
 @dataclass(frozen=True, slots=True)
 class IndexHead:
-    """What the head of an index file says of its segment."""
+    """The header of an index file, which summarizes its segment."""
 
     entry_count: int
     base: int
@@ -59,7 +62,7 @@ class IndexHead:
 
 
 class SegmentIndex:
-    """Both indexes of one segment; it grows with the segment, or was loaded."""
+    """Both indexes of one segment, either built as the segment grows or loaded from files."""
 
     __slots__ = (
         "_interval",
@@ -87,11 +90,11 @@ class SegmentIndex:
 
     @property
     def size_bytes(self) -> int:
-        """Memory it takes, roughly."""
+        """The approximate memory that the indexes take."""
         return 16 * (len(self.offsets) + len(self.timestamps)) + 512
 
     def append(self, base: int, position: int, frame: bytes, timestamp_ms: int | None) -> None:
-        """Take up a frame at the end; `timestamp_ms` is its largest, None for control batches."""
+        """Index an appended frame. `timestamp_ms` is its largest, or None for a control batch."""
         begun = self.positions[-1]
         if position != begun and position - begun + len(frame) > self._interval:
             self._close_range(base, position)
@@ -105,8 +108,10 @@ class SegmentIndex:
                 self.time_offsets.append(self.offsets[-1])
 
     def undo(self, position: int, open_crc: int, max_timestamp_ms: int) -> None:
-        """Go back to the moment before the frame at `position` was appended; the other values
-        are those of that moment."""
+        """Revert to the state before the frame at `position` was appended.
+
+        `open_crc` and `max_timestamp_ms` are the values from that moment.
+        """
         self.sealed = False
         keep = max(1, bisect_left(self.positions, position))
         del self.offsets[keep:], self.positions[keep:], self.crcs[keep:]
@@ -133,22 +138,24 @@ class SegmentIndex:
         self.sealed = True
 
     def find(self, offset: int) -> int:
-        """Range in which the frame that holds `offset` begins."""
+        """Return the number of the range with the frame that holds `offset`."""
         return max(0, bisect_right(self.offsets, offset) - 1)
 
     def find_time(self, timestamp_ms: int) -> int | None:
-        """Offset at which the range begins that holds the first batch whose largest timestamp is
-        at or above; None when there is none."""
+        """Return the first offset of the range with the first batch that reaches `timestamp_ms`.
+
+        Return None if every batch's largest timestamp is lower.
+        """
         found = bisect_left(self.timestamps, timestamp_ms)
         return self.time_offsets[found] if found < len(self.time_offsets) else None
 
     def encode_offsets(self) -> bytes:
-        """Content of the `.index` file of a sealed segment."""
+        """Return the content of a sealed segment's `.index` file."""
         head = self._encode_head(len(self.offsets))
         return head + _column(self.offsets) + _column(self.positions) + _column(self.crcs)
 
     def encode_times(self) -> bytes:
-        """Content of the `.timeindex` file of a sealed segment."""
+        """Return the content of a sealed segment's `.timeindex` file."""
         head = self._encode_head(len(self.timestamps))
         return head + _column(self.timestamps) + _column(self.time_offsets)
 
@@ -167,7 +174,7 @@ class SegmentIndex:
 
 
 def decode_index_head(path: str, content: bytes) -> IndexHead:
-    """The head, from the first 40 bytes of the content. Raises DamagedFile."""
+    """Decode the header from the first 40 bytes of the content. Raises DamagedFile."""
     if len(content) < INDEX_HEAD_BYTES:
         raise DamagedFile(path, f"{len(content)} bytes, too few for an index")
     head = content[: _HEAD.size]
@@ -177,7 +184,7 @@ def decode_index_head(path: str, content: bytes) -> IndexHead:
 
 
 def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> SegmentIndex:
-    """A sealed index from the contents of both files. Raises DamagedFile; `path` names them."""
+    """Decode a sealed index from the contents of both files. Raises DamagedFile, naming `path`."""
     head = decode_index_head(path, offsets)
     time_head = decode_index_head(path, times)
     n, m, at = head.entry_count, time_head.entry_count, INDEX_HEAD_BYTES
@@ -197,14 +204,17 @@ def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> Segm
 
 
 async def save_index(disk: Disk, path: str, time_path: str, index: SegmentIndex) -> None:
-    """Write both files of a sealed index; durable when it returns. Raises OSError."""
+    """Write both files of a sealed index, which are durable on return. Raises OSError."""
     offsets, times = index.encode_offsets(), index.encode_times()
     await write_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION, offsets)
     await write_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION, times)
 
 
 async def load_index(disk: Disk, path: str, time_path: str, interval: int) -> SegmentIndex | None:
-    """From both files; None when one is missing or damaged. Raises UnknownVersion, OSError."""
+    """Load an index from both files. Return None if either is missing or damaged.
+
+    Raises UnknownVersion or OSError.
+    """
     try:
         offsets = await read_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION)
         times = await read_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION)

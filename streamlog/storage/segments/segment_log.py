@@ -1,20 +1,25 @@
-"""One group's log: a row of segments, its newest frames in memory, the state of its prefix.
+"""Stores one Raft group's log as a sequence of segments, an in-memory tail and a log state.
 
-Appends and truncations change memory at once, and readers see it; the methods that wait carry it
-to the files. Durability is the store's: it journals, and decides when those methods are called. It
-owes this module: one of them at a time (but truncations may come in between); `cut_files` after a
-truncation is durable and before anything else is written; `move_start` only after the new start is
-durable.
+Appends and truncations change memory immediately, and readers see them. The asynchronous methods
+apply them to the files. The store is responsible for durability: it writes the journal and decides
+when to call those methods. It must follow these rules:
+- Run only one of those methods at a time. Truncations may happen during one.
+- Call `cut_files` after a truncation is durable and before anything else is written.
+- Call `move_start` only after the new start is durable.
 
-Truncation is exact and immediate as far as the tail reaches; deeper, the segment that was cut into
-is closed as it is, a new one begins at the cut, and `cut_files` finds out the rest from the file.
+A truncation within the tail is exact and immediate. A deeper one closes the affected segment as it
+is and begins a new segment at the truncation point. `cut_files` later finds the byte position and
+the log state from the files.
 
-Order that a crash may not break: cuts and removals that a truncation asks for come before newer
-bytes are written; a checkpoint is reported only when the files' bytes, their directory entries, the
-saved states and the indexes are durable, in that order.
+Crash safety depends on this order:
+- The cuts and removals that a truncation requires happen before newer bytes are written.
+- A checkpoint is reported only when the files' bytes, their directory entries, the saved states and
+  the indexes are durable, in that order.
 
-Invariants: segments are contiguous and ascend; the last is the active one; every frame that is not
-in its file is in the tail; `end` is the end of the active segment.
+Invariants:
+- Segments are contiguous and ascend, and the last is the active one.
+- Every frame that is not in its file is in the tail.
+- `end` is the end of the active segment.
 """
 
 from __future__ import annotations
@@ -45,31 +50,33 @@ from streamlog.storage.segments.segment_file import (
 
 EMPTY_LOG: Final = LogPosition(Term(0), Offset(0))
 WRITE_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Bytes of one write call, unless one frame is longer."""
+"""The maximum size of one write call, unless a single frame is longer."""
 WRITE_BUFFERS_MAX: Final = 512
-"""Buffers of one write call; the system allows 1,024."""
+"""The maximum number of buffers in one write call. The operating system allows 1,024."""
 FOLD_BYTES: Final = 1024 * 1024
 
 
 class SegmentLog:
-    """A log on a Disk. Same half-open conventions as replication.log.ReplicaLog."""
+    """A log in segment files. Ranges are half-open, as in replication.log.ReplicaLog."""
 
     def __init__(self, directory: SegmentDirectory, start: LogPosition) -> None:
-        """Without a segment yet: see `create`, and `log_recovery`."""
+        """Make a log without any segment. Use `create` or `log_recovery` to get a usable one."""
         self.directory = directory
         self.start = start
         self.start_state: bytes | None = None
-        """A serialized LogStateSnapshot of what lies below `start`; None: not known."""
+        """The serialized LogStateSnapshot of the prefix below `start`, or None if unknown."""
         self.segments: list[Segment] = []
         self.states = SavedStates(directory)
         self.tail = LogTail(directory.resources.tail_memory)
         self._bases: list[int] = []
         self._lowest_cut: SegmentCheckpoint | None = None
-        """The lowest truncation since it was last set to None."""
+        """The lowest truncation since the latest `checkpoint` call began."""
         self._write_limit = 0
-        """What begins at or above is not written by the call under way; truncations lower it."""
+        """The write in progress skips frames at or above this offset. Truncations lower it."""
         self._cut_at_will = True
-        """What must be cut is what was there before: no truncation has to be waited for."""
+        """True until the first `cut_files`. Until then only leftovers from before the log was
+        opened need cutting, so no truncation has to become durable first.
+        """
 
     @classmethod
     async def create(
@@ -79,13 +86,11 @@ class SegmentLog:
         start: LogPosition = EMPTY_LOG,
         log_state: bytes | None = None,
     ) -> SegmentLog:
-        """An empty log in a directory of its own; whatever is there is removed before the first
-        write.
+        """Create an empty log. Existing files in the directory are removed before the first write.
 
-        Arguments: `start` and `log_state` (a serialized LogStateSnapshot of everything below it;
-        empty for a state machine's log, which begins at a snapshot and has no producers)
-        for a copy that is being received.
-        Raises LogCorrupt when they do not fit each other.
+        `start` and `log_state` are for a snapshot install. `log_state` is the serialized
+        LogStateSnapshot of everything below `start`. It is empty for a state machine's log, which
+        begins at a snapshot and has no producers. Raises LogCorrupt if the two do not match.
         """
         if log_state:
             state, end = restore_log_state(log_state, "the installed log state")
@@ -113,7 +118,7 @@ class SegmentLog:
         return log
 
     async def close(self) -> None:
-        """Give back memory and files; nothing is written. The log can not be used afterwards."""
+        """Release memory and files without writing anything. The log cannot be used afterwards."""
         directory = self.directory
         directory.closed = True
         self.tail.clear()
@@ -121,7 +126,7 @@ class SegmentLog:
             directory.resources.indexes.forget(segment)
             await directory.resources.files.forget(directory.path_of(segment.base))
 
-    # What it is now.
+    # Current state.
 
     @property
     def active(self) -> Segment:
@@ -143,7 +148,7 @@ class SegmentLog:
 
     @property
     def terms(self) -> Sequence[tuple[Term, Offset]]:
-        """See replication.log.ReplicaLog."""
+        """Pairs of a term and its first offset, in ascending order."""
         return [(Term(term), Offset(start)) for term, start in self.state.terms]
 
     @property
@@ -153,32 +158,32 @@ class SegmentLog:
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all segments, what is not written included."""
+        """The total size of all segments, including unwritten frames."""
         return sum(segment.size for segment in self.segments)
 
     def term_at(self, end: Offset) -> Term | None:
-        """As replication.log.ReplicaLog.term_at."""
+        """Return the term of the entry that ends at `end`, or None if that is outside the log."""
         if not self.start.end <= end <= self.active.end:
             return None
         return self.position_at(end).term
 
     def position_at(self, offset: int) -> LogPosition:
-        """The position of an entry's boundary."""
+        """Return the log position (term and offset) at an entry boundary."""
         if offset <= self.start.end:
             return self.start
         return LogPosition(Term(self.state.term_of(offset - 1)), Offset(offset))
 
     def segment_of(self, offset: int) -> Segment:
-        """The segment that holds `offset`, start <= offset <= end."""
+        """Return the segment that holds `offset`, where start <= offset <= end."""
         return self.segments[max(0, bisect_right(self._bases, offset) - 1)]
 
     # Appending.
 
     def append(self, frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> SegmentPlace:
-        """Take frames at the end: in memory, readable at once. All go to one segment.
+        """Append frames in memory, where they are readable at once. They all go to one segment.
 
-        An entry that moves the log's start begins a segment, so that the files of what is deleted
-        can go, on every replica alike.
+        An entry that moves the log's start begins a new segment, so that every replica can remove
+        the files of the deleted records in the same way.
         """
         total = sum(map(len, frames))
         moves_start = any(entry.log_start is not None for entry in entries)
@@ -286,7 +291,7 @@ class SegmentLog:
 
     @property
     def needs_cut(self) -> bool:
-        """`cut_files` must be called before anything is written."""
+        """Whether `cut_files` must be called before anything is written."""
         return (
             bool(self.directory.obsolete)
             or not self.state.exact
@@ -294,11 +299,11 @@ class SegmentLog:
         )
 
     async def cut_files(self) -> None:
-        """Remove and cut what a truncation left over, and find out what memory did not know.
+        """Apply truncations to the files, and rebuild the indexes and state that they invalidated.
 
-        Does what was asked for before the call. Another truncation that comes in between may not
-        be durable yet: nothing is cut for it before `cut_files` is called again. Raises LogCorrupt
-        when the files do not tell where, and can be called again when they are repaired.
+        Only truncations from before the call are applied. A truncation during the call may not be
+        durable yet, so nothing is cut for it until the next call. Raises LogCorrupt if damage hides
+        the position of a cut. The call can be repeated after the repair.
         """
         self._cut_at_will = False
         moment = self.directory.truncations
@@ -317,8 +322,7 @@ class SegmentLog:
             await self._rebuild_state(moment)
 
     async def _rebuild_state(self, moment: int) -> None:
-        """Find out the producers; nothing happens after another truncation than the one of
-        `moment`."""
+        """Rebuild the producer table, unless the truncation count no longer equals `moment`."""
         directory = self.directory
         if directory.truncations != moment:
             return
@@ -339,7 +343,7 @@ class SegmentLog:
     # Writing.
 
     async def write_pending(self) -> None:
-        """Write what is pending at the call, in order, as far as no truncation takes it away."""
+        """Write the frames that are pending now, in order, except those truncated meanwhile."""
         self._write_limit = self.active.end
         if self.needs_cut:
             invariant(self._cut_at_will, "files are cut before they are written again")
@@ -352,15 +356,15 @@ class SegmentLog:
             tail.mark_written([frame for frame in run if frame.alive])
 
     async def write_through(self) -> None:
-        """As write_pending, then fsync what was written, new directory entries included."""
+        """Write the pending frames and fsync them, including new directory entries."""
         await self.write_pending()
         await self.directory.sync()
 
     async def checkpoint(self) -> SegmentCheckpoint:
-        """Make durable all that is in memory at the call.
+        """Make everything durable that is in memory when the call begins.
 
-        The end that is reported is the log's at the call, or that of the lowest truncation which
-        came in between, if that is below.
+        Return the log's end at that moment, or the lowest truncation during the call if that is
+        lower.
         """
         self._lowest_cut = None
         target = self._place_of_end()
@@ -377,13 +381,13 @@ class SegmentLog:
                 continue
             first = self.tail.first_unwritten
             if first is not None and segment.end > first.base:
-                break  # Rolled meanwhile; an index leaves memory only after its segment did.
+                break  # It rolled meanwhile. An index is saved only after its segment is written.
             await segment.save_index()
             if not segment.index_saved:
                 return  # The log was truncated.
 
     def _place_of_end(self) -> SegmentCheckpoint:
-        """What a checkpoint may report once all that is in memory is durable."""
+        """Return the checkpoint that holds once everything now in memory is durable."""
         active = self.active
         has_file = active.end > active.base or active.file_extent > 0
         return SegmentCheckpoint(self.end, Offset(active.base), active.size if has_file else 0)
@@ -391,7 +395,7 @@ class SegmentLog:
     # Reading.
 
     def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
-        """See replication.log.ReplicaLog."""
+        """Read as replication.log.ReplicaLog.read_nowait specifies."""
         end = self._check_range(start, end, self.start.end)
         if start >= end:
             return b""
@@ -402,12 +406,14 @@ class SegmentLog:
         return segment.read_nowait(start, end, max_bytes, _readable_to(segment, held))
 
     async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
-        """See replication.log.ReplicaLog."""
+        """Read as replication.log.ReplicaLog.read specifies."""
         return await self._read(start, end, max_bytes)
 
     async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
-        """As `read`, but from the files even where memory has the frames, and only as far as they
-        were written: empty at the end of that. For scrubbing."""
+        """Read like `read`, but from the files even if the frames are in memory, for scrubbing.
+
+        The result is empty from the first frame that has not been written yet.
+        """
         return await self._read(start, end, max_bytes, from_memory=False)
 
     async def _read(
@@ -445,15 +451,17 @@ class SegmentLog:
     # The start.
 
     async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Offset:
-        """The offset from which on the policy keeps the log; closes the active segment when it is
-        stale, so that it can go another time. Raises LogCorrupt."""
+        """Return the first offset that the policy keeps. Raises LogCorrupt.
+
+        This also closes a stale active segment, so that a later call can let it expire.
+        """
         extents: list[SegmentExtent] = []
         for segment in list(self.segments):
             if segment.max_timestamp_ms is None:
                 await segment.load_index()
             latest = segment.max_timestamp_ms
             if latest is None:
-                break  # cut into meanwhile; it is looked at again next time
+                break  # It was truncated meanwhile. The next call checks it again.
             extents.append(SegmentExtent(segment.end, segment.size, latest, segment.created_at_ms))
         active = self.active
         if not extents or extents[-1].end != active.end:
@@ -464,8 +472,10 @@ class SegmentLog:
         return Offset(retained_from(extents, self.start.end, policy, now_ms))
 
     async def move_start(self, start: Offset) -> None:
-        """Move `start` to the last batch boundary at or below the offset, and delete whole segments
-        below it. Called only after that start is durable. Raises LogCorrupt."""
+        """Move the start to the last batch boundary at or below `start`. Raises LogCorrupt.
+
+        Whole segments below it are deleted. Call this only after the new start is durable.
+        """
         if start <= self.start.end:
             return
         state, boundary = await self.state_at(min(start, self.active.end))
@@ -488,7 +498,7 @@ class SegmentLog:
         await self.states.delete_below(self.segments[0].base)
 
     def log_state(self, end: Offset) -> bytes:
-        """A serialized LogStateSnapshot of the prefix [0, end); `end` is `start.end`."""
+        """Return the serialized LogStateSnapshot of the prefix [0, end). `end` must be the start."""
         invariant(end == self.start.end, "the state is kept for the start", end=end)
         if self.start_state is None:
             raise LogCorrupt(
@@ -497,9 +507,10 @@ class SegmentLog:
         return self.start_state
 
     async def state_at(self, offset: int) -> tuple[LogState, int]:
-        """The state of the prefix that ends at the last batch boundary at or below `offset`.
+        """Return the state at the last batch boundary at or below `offset`, and that boundary.
 
-        Folds from the newest saved state below. Raises LogCorrupt, OffsetOutOfRange.
+        The state is folded from the newest saved state below. Raises LogCorrupt or
+        OffsetOutOfRange.
         """
         first = self.segments[0].base
         state, end = await self.states.newest(first, offset) or (LogState(), 0)
@@ -525,11 +536,12 @@ class SegmentLog:
     # Repair.
 
     async def begin_repair(self, start: Offset) -> Segment | None:
-        """The segment that begins at `start`, sealed, with all its bytes in its file or lost with
-        it; None when there is none any more. Called while nothing else works on the files, also
-        when they are to be cut.
+        """Prepare the segment that begins at `start` for repair, and return it or None if it is
+        gone.
 
-        Whatever is copied is committed, so no truncation takes part of it away afterwards.
+        The returned segment is sealed, and all its bytes are in its file or were lost with it. The
+        caller must have exclusive use of the files, but a cut may be outstanding. Only committed
+        data is copied, so no truncation removes any of it afterwards.
         """
         segment = self.segment_of(start)
         if segment.base != start or segment.end == start:
@@ -541,8 +553,11 @@ class SegmentLog:
         return segment if self._is_repairable(segment) else None
 
     async def finish_repair(self, segment: Segment, size: int) -> bool:
-        """Put the staged copy of so many bytes in place; False when the segment left the log
-        meanwhile. Called while nothing else works on the files. Raises OSError."""
+        """Replace the segment's file with its staged copy of `size` bytes. Raises OSError.
+
+        Return False if the segment has left the log meanwhile. The caller must have exclusive use
+        of the files.
+        """
         if not self._is_repairable(segment):
             await segment.remove_staged_copy()
             return False
@@ -554,8 +569,10 @@ class SegmentLog:
 
 
 def _readable_to(segment: Segment, held: TailFrame | None) -> int:
-    """Position up to which a segment's frames are read from its file; `held`: the first that is
-    not."""
+    """Return the byte position up to which a segment is read from its file.
+
+    `held` is the first frame that is not read from a file.
+    """
     if held is not None and held.segment_base == segment.base:
         return held.position
     return segment.size

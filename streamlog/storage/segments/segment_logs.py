@@ -1,11 +1,12 @@
-"""Where the logs of a node's groups lie, and how they are made and opened.
+"""Defines where the logs of a node's Raft groups are stored, and creates and opens them.
 
     groups/<group id, 16 hex digits>/<generation, 8 hex digits>/             segments
-    groups/<group id, 16 hex digits>/<generation, 8 hex digits>.snapshot     of a state machine
-    groups/<group id, 16 hex digits>/<generation, 8 hex digits>.installing/  a copy on its way
+    groups/<group id, 16 hex digits>/<generation, 8 hex digits>.snapshot     state machine snapshot
+    groups/<group id, 16 hex digits>/<generation, 8 hex digits>.installing/  install in progress
 
-Generation 1 is the log that began here; each snapshot install takes the next
-number. Which generation counts is said by the journal and the checkpoint, never by what lies there.
+Generation 1 is the log that was created on this node, and each snapshot install takes the next
+number. The journal and the checkpoint determine which generation is valid. The directory's content
+never does.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class SegmentLogs:
     cluster_id: int
     codec: BatchEntryCodec
     settings_of: Callable[[GroupCreation], SegmentSettings]
-    """Called at every append: a look-up."""
+    """Returns a log's settings. It is called at every append, so it must be a cheap lookup."""
 
     @property
     def disk(self) -> Disk:
@@ -53,7 +54,7 @@ class SegmentLogs:
         return self.resources.disk
 
     def identity(self, creation: GroupCreation) -> SegmentIdentity:
-        """What every segment file of the group says of itself."""
+        """Return the identity in the header of each of the group's segment files."""
         return SegmentIdentity(
             self.cluster_id, topic_identity(creation), creation.partition, creation.group_id
         )
@@ -66,7 +67,7 @@ class SegmentLogs:
         start: LogPosition = EMPTY_LOG,
         log_state: bytes | None = None,
     ) -> SegmentLog:
-        """An empty log; see SegmentLog.create."""
+        """Create an empty log. See `SegmentLog.create`."""
         files = self._directory(creation, directory)
         return await SegmentLog.create(files, start=start, log_state=log_state)
 
@@ -78,7 +79,7 @@ class SegmentLogs:
         start: LogPosition,
         checkpoint: SegmentCheckpoint,
     ) -> SegmentLog:
-        """A log as far as it is durable; see `log_recovery`."""
+        """Open a log up to its durable end. See `log_recovery`."""
         return await open_log(self._directory(creation, directory), start, checkpoint)
 
     def _directory(self, creation: GroupCreation, path: str) -> SegmentDirectory:
@@ -93,10 +94,13 @@ class SegmentLogs:
         end: Offset,
         starts: Sequence[LogPosition],
     ) -> SegmentCheckpoint:
-        """The place of `end`, an entry's boundary below `durable`: reads the segment that holds
-        it, unless it is one of `starts`. Raises LogCorrupt, OSError."""
+        """Return the checkpoint for `end`, an entry boundary at or below `durable`.
+
+        Below `durable`, this scans the segment that holds `end`, unless `end` is one of `starts`.
+        Raises LogCorrupt or OSError.
+        """
         for start in starts:
-            # Nothing above the start: its last segment may be gone with what lies below.
+            # The log is empty, and its last segment may have been deleted with the older ones.
             if end == start.end:
                 return SegmentCheckpoint(start, end, 0)
         if end >= durable.end.end:
@@ -126,27 +130,27 @@ class SegmentLogs:
 
 
 def group_directory(group_id: GroupId) -> str:
-    """Directory of a group."""
+    """Return the directory of a Raft group."""
     return f"{GROUPS_DIRECTORY}/{group_id:016x}"
 
 
 def log_directory(group_id: GroupId, generation: int) -> str:
-    """Directory of one copy of a group's log."""
+    """Return the directory of one generation of a group's log."""
     return f"{group_directory(group_id)}/{generation:08x}"
 
 
 def staging_directory(group_id: GroupId, generation: int) -> str:
-    """Directory of a copy that is on its way."""
+    """Return the directory of a generation that is being installed."""
     return log_directory(group_id, generation) + _INSTALLING
 
 
 def snapshot_path(group_id: GroupId, generation: int) -> str:
-    """Path of the snapshot that belongs to one copy of a group's log."""
+    """Return the path of the snapshot for one generation of a group's log."""
     return log_directory(group_id, generation) + ".snapshot"
 
 
 def group_of(name: str) -> GroupId | None:
-    """From a name below `groups`; None for other names."""
+    """Return the group id for a name in the `groups` directory, or None for any other name."""
     try:
         return GroupId(int(name, 16)) if len(name) == 16 else None
     except ValueError:
@@ -154,8 +158,10 @@ def group_of(name: str) -> GroupId | None:
 
 
 def copies_beside(names: Sequence[str], generation: int) -> list[str]:
-    """Of the names in a group's directory those of other copies than `generation`: replaced ones
-    and ones whose install was not finished."""
+    """Return the names that belong to other generations or to unfinished installs.
+
+    `names` is the listing of a group's directory.
+    """
     found: list[str] = []
     for name in names:
         stem = name.removesuffix(".snapshot").removesuffix(_INSTALLING)

@@ -1,14 +1,15 @@
-"""Reading a run of frames out of a segment file: what to ask for, and how to check it.
+"""Plans a read of a run of frames from a segment file, and checks the result.
 
-A read goes from the beginning of an index range to the end of one, so that each range is checked
-with one CRC32C, however many frames it holds; only the first and the last range are walked frame
-by frame, to find where the answer begins and ends. A range that is not closed yet, or that may
-hold more than was kept, has its frames checked one by one: by their own CRC32C, and by what they
-say of themselves, because a frame that was meant for another place is sound, too. So are they where
-a range is damaged: what lies before the damage is read.
+A read covers whole index ranges, so that each range is checked with one CRC32C however many frames
+it holds. Frames are walked individually only to find where the result begins and ends.
 
-A reader that goes on where the last answer ended stands at the beginning of a range: it reads
-nothing twice and walks nothing.
+A range that is not closed yet, or that may hold truncated frames, is checked frame by frame. Each
+frame's CRC32C is checked, and so are its identity, offset and term, because a misdirected frame has
+a valid checksum too. A damaged range is checked in the same way, so that the frames before the
+damage can still be read.
+
+A reader that continues where its last result ended starts at the beginning of a range. It reads
+nothing twice and walks no frames.
 """
 
 from __future__ import annotations
@@ -25,7 +26,9 @@ from streamlog.model.batch import BatchHeader, CorruptFrame, check_frame, read_h
 from streamlog.storage.segments.segment_index import SegmentIndex
 
 CheckPlace: TypeAlias = Callable[[BatchHeader, int, int], None]
-"""Raises CorruptFrame unless the frame is the log's at an offset; and the position for that."""
+"""Takes a header, its expected offset and its byte position. Raises CorruptFrame at that position
+unless the frame is the log's entry at that offset.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +38,7 @@ class ReadPlan:
     position: int
     length: int
     ranges: tuple[tuple[int, int], ...]
-    """End and CRC32C of each range; empty: frames are checked one by one."""
+    """The end and CRC32C of each range. If this is empty, frames are checked one by one."""
     first_offset: int
     """Base offset of the first frame."""
     end_offset: int
@@ -45,9 +48,9 @@ class ReadPlan:
 def plan_read(
     index: SegmentIndex, start: int, end: int, max_bytes: int, readable_to: int
 ) -> ReadPlan:
-    """What to read for frames from the one that holds `start` up to `end`.
+    """Plan a read from the frame that holds `start` up to `end`.
 
-    Arguments: `readable_to`, the position up to which frames are in the file.
+    `readable_to` is the byte position up to which frames are in the file.
     """
     positions = index.positions
     first = index.find(start)
@@ -67,7 +70,10 @@ def plan_read(
 def extract(
     plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int, check_place: CheckPlace
 ) -> bytes:
-    """The frames asked for, checked. Raises CorruptFrame, positions relative to the plan's."""
+    """Check and return the requested frames.
+
+    Raises CorruptFrame, with a position relative to that of the plan.
+    """
     if len(data) != plan.length:
         raise CorruptFrame(len(data), f"the file ends {plan.length - len(data)} bytes early")
     at = 0
@@ -89,7 +95,7 @@ def extract(
 def extract_before_damage(
     plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int, check_place: CheckPlace
 ) -> bytes:
-    """The frames asked for, up to the first that is not sound; empty: that one comes first."""
+    """Return the requested frames that precede the first damaged one. There may be none."""
     try:
         data = _checked(data, plan.first_offset, end, check_place)
     except CorruptFrame as damage:
@@ -100,7 +106,7 @@ def extract_before_damage(
 
 
 def _checked(data: bytes, offset: int, end: int, check_place: CheckPlace) -> bytes:
-    """The frames from the one at `offset`, which is the first, to `end`, checked one by one."""
+    """Check frames one by one and return those below `end`. The first must begin at `offset`."""
     at = 0
     while at < len(data) and offset < end:
         header = read_header(data, at)

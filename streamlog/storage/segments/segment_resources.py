@@ -1,4 +1,4 @@
-"""What all segment logs of a node share: ports, settings and the node-wide bounds."""
+"""Holds what all segment logs of a node share: ports, settings and node-wide limits."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ INDEX_INTERVAL_BYTES_DEFAULT: Final = 16 * 1024
 
 @dataclass(frozen=True, slots=True)
 class SegmentSettings:
-    """Of one log."""
+    """The settings that control how one log is divided into segments and indexed."""
 
     segment_bytes: int = SEGMENT_BYTES_DEFAULT
-    """Roll before a segment grows beyond, 1 KiB to 1 GiB; one batch always fits."""
+    """Roll before a segment exceeds this size (1 KiB to 1 GiB). A single batch always fits."""
     segment_age_ms: int = SEGMENT_AGE_MS_DEFAULT
     """Roll when the segment was created this long ago, by the wall clock."""
     index_interval_bytes: int = INDEX_INTERVAL_BYTES_DEFAULT
@@ -34,18 +34,18 @@ class SegmentSettings:
 
 
 SettingsSource = Callable[[], SegmentSettings]
-"""The settings of one log as they are now."""
+"""Returns the current settings of one log."""
 
 
 class IndexOwner(Protocol):
-    """A segment, as far as its index goes."""
+    """The part of a segment that the index cache uses."""
 
     index: SegmentIndex | None
     index_saved: bool
 
 
 class IndexCache:
-    """Indexes of sealed segments in memory, least recently used first out."""
+    """An LRU cache that limits the memory for the indexes of sealed segments."""
 
     def __init__(self, limit_bytes: int = INDEX_BYTES_MAX) -> None:
         self.limit_bytes = limit_bytes
@@ -53,7 +53,7 @@ class IndexCache:
         self._sizes: OrderedDict[int, tuple[IndexOwner, int]] = OrderedDict()
 
     def touch(self, segment: IndexOwner) -> None:
-        """Note that a segment's index was loaded or used; others leave memory when it is full."""
+        """Note that a segment's index was loaded or used, and evict others if the cache is full."""
         key = id(segment)
         if segment.index is None or not segment.index_saved:
             return
@@ -76,7 +76,7 @@ class IndexCache:
 
 @dataclass(frozen=True, slots=True)
 class SegmentResources:
-    """Shared by all segment logs of a node."""
+    """The ports and caches that all segment logs of a node share."""
 
     disk: Disk
     clock: Clock
@@ -96,7 +96,7 @@ class SegmentResources:
         index_bytes_max: int = INDEX_BYTES_MAX,
         worker: Worker | None = None,
     ) -> SegmentResources:
-        """Make them with the node's limits."""
+        """Create the shared resources with the node's limits."""
         return SegmentResources(
             disk,
             clock,

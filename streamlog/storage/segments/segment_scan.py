@@ -1,7 +1,8 @@
-"""Reading a segment file from its beginning, every frame checked.
+"""Reads a segment file from its beginning and checks every frame.
 
-Used where nothing else is known or trusted: recovery above the last snapshot, an index that is
-missing, a truncation deeper than memory. Memory: one chunk, or the longest frame.
+A scan is used when nothing else can be trusted: in recovery above the last saved state, for a
+missing index, and after a truncation below the in-memory tail. It holds one chunk in memory, or the
+longest frame if that is larger.
 """
 
 from __future__ import annotations
@@ -40,15 +41,15 @@ SCAN_CHUNK_BYTES: Final = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class ScannedSegment:
-    """What a scan found."""
+    """The result of scanning a segment file."""
 
     info: SegmentInfo
     index: SegmentIndex
-    """Not sealed."""
+    """The index of the scanned frames. It is not sealed."""
     end: int
     """Exclusive end offset of the last frame that was scanned."""
     position: int
-    """Where that frame ends."""
+    """The byte position at which that frame ends."""
 
 
 async def scan_segment(
@@ -61,11 +62,10 @@ async def scan_segment(
     stop_position: int | None = None,
     visit: Callable[[BatchHeader], object] | None = None,
 ) -> ScannedSegment:
-    """Check frames until the offset `stop_offset` is reached, or the position.
+    """Check frames until `stop_offset` or `stop_position` is reached.
 
-    Arguments: `visit` is called with each header, after its frame was checked; it may raise
-    CorruptFrame.
-    Raises DamagedFile when the file ends before, or a check fails; UnknownVersion; OSError.
+    `visit` is called with each header after its frame was checked, and may raise CorruptFrame.
+    Raises DamagedFile if the file ends early or a check fails, UnknownVersion, or OSError.
     """
     path = file.path
     chunk = await file.read(0, SCAN_CHUNK_BYTES)
@@ -86,7 +86,7 @@ async def scan_segment(
                 continue
             header = read_header(chunk, at)
             frame = chunk[at : at + header.frame_bytes]
-            check_frame(frame, 0, header)  # a version is believed only of bytes that are sound
+            check_frame(frame, 0, header)  # Trust the version only if the checksum is valid.
             if header.format_and_flags & VERSION_MASK > NEWEST_FORMAT_VERSION:
                 raise UnknownVersion(
                     path, header.format_and_flags & VERSION_MASK, NEWEST_FORMAT_VERSION

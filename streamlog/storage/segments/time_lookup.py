@@ -1,8 +1,8 @@
 """Finds the first record at or after a time, or at or after an offset.
 
-The time index narrows it to a range of batches, the headers to a batch, and only that batch is
-decoded. Timestamps need not ascend: the answer is the lowest offset whose record is late enough,
-as far as the batches' largest timestamps, which producers state, are true.
+The time index narrows the search to a range of batches, and the batch headers narrow it to one
+batch. Only that batch is decoded. Timestamps need not ascend. The result is the lowest offset whose
+record is late enough, provided that producers state each batch's largest timestamp correctly.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ LOOKUP_BYTES: Final = 64 * 1024
 async def find_timestamp(
     log: SegmentLog, timestamp_ms: int, start: Offset
 ) -> tuple[Offset, int] | None:
-    """Offset and timestamp of the first record from `start` on that is at or after the time, or
-    None. Raises LogCorrupt.
+    """Return the offset and timestamp of the first record at or after `timestamp_ms`, or None.
 
-    `start` is where a batch begins; below the log's start it counts as that.
+    The search begins at the batch boundary `start`, or at the log's start if that is higher. Raises
+    LogCorrupt.
     """
     end = Offset(log.active.end)
     at = max(start, log.start.end)
@@ -55,11 +55,13 @@ async def find_timestamp(
 async def find_record(
     log: SegmentLog, start: Offset, end: Offset, timestamp_ms: int | None = None
 ) -> tuple[Offset, int] | None:
-    """Offset and timestamp of the first record of [start, end), at or after the time if there is
-    one; None when there is none. Control entries are no records. Raises LogCorrupt.
+    """Return the offset and timestamp of the first record in [start, end), or None.
 
-    One read where a record stands at `start`; only the batch that holds it is decoded, and without a
-    time not even that when the batch begins there.
+    With `timestamp_ms`, only records at or after that time count. Control entries never count.
+    Raises LogCorrupt.
+
+    If there is a record at `start`, this takes one read and decodes only that record's batch.
+    Without `timestamp_ms`, nothing is decoded if the batch begins at `start`.
     """
     at = max(start, log.start.end)
     while at < end:
@@ -104,6 +106,6 @@ def _search(
         found_ms = header.first_timestamp_ms + delta_ms
         late_enough = timestamp_ms is None or found_ms >= timestamp_ms
         if late_enough and base + offset_delta >= first:
-            # Nobody has checked the deltas of single records, and answers have 64 bits.
+            # The deltas of individual records are not validated, so clamp the result to 64 bits.
             return Offset(base + offset_delta), max(-(2**63), min(found_ms, 2**63 - 1))
     return None

@@ -1,1 +1,1 @@
-"""The cluster's metadata: nodes, topics, placement, and the replicas a node must hold."""
+"""Manages the cluster's metadata (nodes, topics, placement) and this node's replicas."""

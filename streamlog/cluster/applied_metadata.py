@@ -1,7 +1,7 @@
 """Asks all nodes to confirm that they have applied the metadata up to an offset.
 
-Whoever revokes a right must know where it is not in force yet, and whoever grants one wants to use it
-at any node at once.
+An administrator who revokes a permission needs to know on which nodes that is not in force yet. One
+who grants a permission wants it to work on every node immediately.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ TIMEOUT_MS: Final = 2_000
 async def await_metadata(
     node_id: NodeId, view: ClusterView, channels: PeerChannels, offset: Offset
 ) -> list[NodeId]:
-    """The nodes that did not confirm it in time, ascending; `node_id` is this one."""
+    """Return the nodes that did not confirm in time, ascending. `node_id` is this node."""
     request = pb.AwaitMetadataRequest(metadata_offset=offset).SerializeToString()
 
     async def confirms(other: NodeId) -> bool:
@@ -42,6 +42,6 @@ async def await_metadata(
 
 
 async def serve_await_metadata(view: ClusterView, _: Call, data: bytes) -> bytes:
-    """Answers once it is applied here; the caller ends the wait."""
+    """Serve AwaitMetadata: respond once the offset is applied. The caller sets the timeout."""
     await view.until_applied(Offset(decoded(pb.AwaitMetadataRequest, data).metadata_offset))
     return pb.AwaitMetadataResponse().SerializeToString()

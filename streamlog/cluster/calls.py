@@ -1,7 +1,7 @@
-"""Calls between the cluster layers of two nodes, and how errors travel with them.
+"""Makes calls between the cluster layers of two nodes, and transports their errors.
 
-A refusal crosses the wire as google.rpc.Status details and arrives as the same StreamlogError.
-A call that broke without details arrives as CallFailed: its outcome is unknown.
+A refusal is sent as google.rpc.Status details and arrives as the same StreamlogError. A call that
+fails without details arrives as CallFailed, and its outcome is unknown.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 class PeerChannels:
-    """Channels by address, made when first used.
+    """Caches channels to other nodes by address. Each is created at its first use.
 
-    Invariant: at most CHANNELS_MAX are open; the one that was made first is closed for another.
+    Invariant: at most CHANNELS_MAX are open. The oldest is closed to make room for a new one.
     """
 
     def __init__(self, network: Network, service: str = SERVICE) -> None:
@@ -49,8 +49,10 @@ class PeerChannels:
         timeout_ms: float,
         node_id: int | None = None,
     ) -> bytes:
-        """Call a method of the service at an address; with `node_id`, on no other node than that.
-        Raises StreamlogError, CallFailed."""
+        """Call a method of the service at an address. Raises StreamlogError or CallFailed.
+
+        If `node_id` is given, the node at that address must have this id.
+        """
         channel = self._channels.get((address, node_id))
         if channel is None:
             if len(self._channels) >= CHANNELS_MAX:
@@ -66,14 +68,14 @@ class PeerChannels:
             raise refusal from failed
 
     async def close(self) -> None:
-        """End all calls."""
+        """Close all channels, which ends their calls."""
         channels, self._channels = list(self._channels.values()), {}
         for channel in channels:
             await channel.close()
 
 
 def refusal_of(failed: CallFailed) -> StreamlogError | None:
-    """The error that the other node meant; None when the call broke on the way."""
+    """Return the error that the other node raised, or None if the call failed in transit."""
     details = status_details.decode(failed.details)
     if details is None or details.reason not in Reason.__members__:
         return None
@@ -86,7 +88,7 @@ def refusal_of(failed: CallFailed) -> StreamlogError | None:
 
 
 def reason_of(error: Exception) -> str:
-    """Why a call failed: the stable reason if it has one, else the name of its status."""
+    """Return why a call failed: its stable error reason if it has one, or its status name."""
     if not isinstance(error, CallFailed):
         return StatusCode.INTERNAL.name
     details = status_details.decode(error.details)
@@ -94,7 +96,7 @@ def reason_of(error: Exception) -> str:
 
 
 def to_call_failed(error: StreamlogError) -> CallFailed:
-    """The form in which a handler raises a refusal."""
+    """Convert a refusal to the exception that a handler must raise."""
     return CallFailed(
         StatusCode(error.reason.info.code),
         error.message,
@@ -103,7 +105,7 @@ def to_call_failed(error: StreamlogError) -> CallFailed:
 
 
 def decoded(message: type[MessageT], request: bytes) -> MessageT:
-    """The request of a call. Raises CallFailed when it is malformed."""
+    """Parse the request of a call. Raises CallFailed if it is malformed."""
     try:
         return message.FromString(request)
     except DecodeError as error:
@@ -112,7 +114,7 @@ def decoded(message: type[MessageT], request: bytes) -> MessageT:
 
 
 def not_leader(leader_node_id: int | None, address: str | None, detail: str) -> StreamlogError:
-    """The refusal of a node that does not lead the metadata."""
+    """Return the NOT_LEADER error of a node that does not lead the metadata."""
     metadata: Mapping[str, str] = {
         "leader_node_id": str(leader_node_id or 0),
         "leader_address": address or "",
@@ -121,7 +123,7 @@ def not_leader(leader_node_id: int | None, address: str | None, detail: str) -> 
 
 
 def to_streamlog_error(error: Exception, view: ClusterView) -> StreamlogError:
-    """What a client of the metadata is told of an error of replication."""
+    """Convert an error of the replication layer to the error for a client of the metadata."""
     match error:
         case StreamlogError():
             return error

@@ -1,27 +1,27 @@
-"""Composes and starts one node's part in the cluster.
+"""Composes and starts the cluster layer of one node.
 
-| module | does |
+| module | responsibility |
 |---|---|
-| `view` | what this node knows: nodes, topics, partitions |
-| `local_state` | what it must remember over a restart |
-| `membership_rules` | which cluster a node belongs to, and whether it may go on: every case |
-| `discovery` | asks other nodes for what these rules judge |
+| `view` | holds the nodes, topics and partitions that this node knows |
+| `local_state` | stores what the node must remember across a restart |
+| `membership_rules` | decides which cluster a node belongs to, and whether it may continue |
+| `discovery` | asks other nodes for the facts that those rules need |
 | `registration` | registers each start of the node |
-| `remembered_nodes` | where nodes were, as long as nothing is known to be committed |
-| `executor`, `forwarding` | brings commands to the metadata leader |
-| `operations` | changes that clients, operators and groups ask for |
+| `remembered_nodes` | supplies node addresses until the committed metadata is known |
+| `executor`, `forwarding` | run commands on the metadata leader |
+| `operations` | offers the changes that clients, operators and coordinators request |
 | `applied_metadata` | asks all nodes whether a change is in force |
-| `metadata_replica` | makes this node's replica of the metadata, and another one when it is lost |
+| `metadata_replica` | creates this node's metadata replica, and replaces it when it is lost |
 | `local_replicas` | creates and removes this node's replicas of partitions |
-| `committed_members` | asks leaders who the members of their groups are |
-| `drain` | as metadata leader: empties drained nodes, evens out preferred leaders and replicas |
-| `group_members` | as leader: brings the metadata and partitions that move to their new members |
-| `leadership` | elects preferred leaders, and moves leaders off a node that stops |
-| `scrub`, `repair` | finds damage, and replaces it by what other replicas have |
+| `committed_members` | asks leaders for the committed members of their Raft groups |
+| `drain` | empties drained nodes and balances leaders and replicas, on the metadata leader |
+| `group_members` | changes the members of the Raft groups led here to the desired ones |
+| `leadership` | elects preferred leaders, and moves leadership off a stopping node |
+| `scrub`, `repair` | find damage, and repair it from other replicas |
 
-The order of a start, for the composition root: store, group host, listener (with `services()`),
-then `start()`, which on a blank node returns only when the node belongs to a cluster. On a node
-that does already, it returns at once, and registers in the background.
+The composition root starts the store, then the group host, then the listener (with `services()`),
+and then calls `start()`. On a blank node, `start()` returns only when the node belongs to a
+cluster. On an existing member it returns at once, and the node registers in the background.
 """
 
 from __future__ import annotations
@@ -67,13 +67,13 @@ from streamlog.storage.damage import DamageReports
 
 RENEW_INTERVAL_MS: Final = 2_000
 CHECK_INTERVAL_MS: Final = 2_000
-"""Between two rounds of asking others about this node."""
+"""The interval between rounds of `Discovery.check_running`."""
 
 _log = logging.getLogger(__name__)
 
 
 class Cluster:
-    """The node's part in the cluster. All calls are made on the node's event loop."""
+    """The cluster layer of one node. All calls must be made on the node's event loop."""
 
     def __init__(
         self,
@@ -94,13 +94,17 @@ class Cluster:
         on_joined: Callable[[int], None] | None = None,
         on_failure: Callable[[Exception], None] | None = None,
     ) -> None:
-        """`claims` hears which other clusters claim this node, `problems` what is wrong with it.
+        """Compose the parts. Nothing runs before `start`.
 
-        `boot_id` is new at each start of the process, and the one that peers hear; 0: one is
-        made up. `on_joined` is called in `start` with the cluster id, when it is on this node's disk
-        and before any group is created (what it raises, `start` raises); `on_failure` hears after
-        the start why this node must stop (its registration was refused, its metadata can not be
-        read)."""
+        `claims` delivers the membership claims of other clusters, and `problems` collects what is
+        wrong with this node. `boot_id` identifies this start of the process to its peers. If it is
+        0, a random one is used.
+
+        `start` calls `on_joined` with the cluster id, after the id is on this node's disk and
+        before any Raft group is created. Its exceptions propagate from `start`. `on_failure` is
+        called later if the node must stop, for example because its registration was refused or its
+        metadata is unreadable.
+        """
         config, node_id = settings.now, identity.node_id
         problems = problems or NodeProblems()
         boot_id = boot_id or random.getrandbits(64) or 1
@@ -177,12 +181,12 @@ class Cluster:
         self.caught_up = self._registration.caught_up
         self.on_replicas_changed = self._replicas.on_changed
         self.runtime: MetadataRuntime | None = None
-        """The local replica of the metadata; None before the node joined."""
+        """The local replica of the metadata, or None before the node has joined."""
         self._tasks: list[Task[None]] = []
         self.failure: Exception | None = None
 
     def services(self) -> Sequence[Service]:
-        """What the node must listen to for its peers, from before `start`."""
+        """Return the services for other nodes. They must be listening before `start`."""
         return [
             Service(
                 SERVICE,
@@ -200,7 +204,7 @@ class Cluster:
 
     @property
     def registered(self) -> bool:
-        """The metadata that is applied here names this start of the node."""
+        """Whether the applied metadata contains the registration of this start of the node."""
         return self._registration.is_applied
 
     @property
@@ -209,9 +213,11 @@ class Cluster:
         return self._replicas.lost
 
     async def refuse_duplicate(self) -> int:
-        """Before anything else of a node that belongs to its cluster already: raise
-        StreamlogError(IDENTITY_IN_USE) when another process that lives has its identity. Returns
-        up to which LSN other nodes heard that the journal here was durable; 0: they did not."""
+        """Raise StreamlogError(IDENTITY_IN_USE) if another live process has this node's identity.
+
+        An existing member must call this before anything else. Return the highest LSN up to which
+        other nodes know that this node's journal was durable, or 0.
+        """
         try:
             return await self._discovery.refuse_duplicate()
         except BaseException:
@@ -219,18 +225,18 @@ class Cluster:
             raise
 
     async def start(self) -> None:
-        """Bootstrap a cluster, join one, or go on in it.
+        """Bootstrap a cluster, join one, or resume as a member.
 
-        A blank node returns when it has registered. Raises StreamlogError: CLUSTER_MISMATCH,
-        NODE_ID_TAKEN, INVALID_CONFIG (blank, alone, and not told to bootstrap), CORRUPT_LOG
-        (the metadata was here and is gone).
+        On a blank node, return once it has registered. Raises StreamlogError with CLUSTER_MISMATCH,
+        NODE_ID_TAKEN, INVALID_CONFIG (blank, alone, and not configured to bootstrap), or
+        CORRUPT_LOG (the metadata was on this disk and is gone).
         """
         await self._local.load()
         check_local_state(self._identity, self._local.state.bootstrap_record)
         if self._damage.journal_has_gaps:
             await self._local.save(creations_forgotten=True)
             self._damage.journal_has_gaps = False
-        # A directory may have joined and yet never registered: a crash came between.
+        # After a crash, a directory may have joined without ever having registered.
         member = self._local.state.metadata_group_created
         bootstrap_record = await self._discovery.find()
         cluster_id = bootstrap_record.cluster_id
@@ -249,7 +255,7 @@ class Cluster:
             await self.operations.wait_until_applied(registered.metadata_offset)
 
     async def stop(self) -> None:
-        """End what runs; groups and store are stopped by their owners."""
+        """Stop the background work. The Raft groups and the store are stopped by their owners."""
         tasks, self._tasks = self._tasks, []
         for task in tasks:
             task.cancel()
@@ -259,7 +265,7 @@ class Cluster:
         await self._channels.close()
 
     async def _join(self, bootstrap_record: BootstrapRecord) -> Executed:
-        """A blank node that the bootstrap record does not name: register, then remember."""
+        """Register a blank node that is not an initial member, then save the bootstrap record."""
         executed = await self._registration.register(bootstrap_record.cluster_id)
         assert executed.node is not None
         await self._local.save(
@@ -285,7 +291,7 @@ class Cluster:
         )
         moves = PartitionMoves(self.view, self._host, self._forwarding)
         drain = Drain(settings, self.view, self._host, self._executor)
-        runtime.subscribe(self.view)  # first: whoever hears of a change later finds it there
+        runtime.subscribe(self.view)  # first, so that later subscribers find each change in it
         runtime.subscribe(self._replicas)
         self.runtime = runtime
         await runtime.start()
@@ -321,7 +327,7 @@ class Cluster:
         self._tasks.append(task)
 
     def _task_ended(self, task: Task[None]) -> None:
-        """None of the tasks may end by an error: without it the node would go on half alive."""
+        """Fail the node if a task raised, because it would only half work without that task."""
         if task.cancelled():
             return
         error = task.exception()

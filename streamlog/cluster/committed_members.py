@@ -1,8 +1,8 @@
-"""Asks the leaders of groups for the members that their groups have, committed.
+"""Asks the leaders of Raft groups for their committed members.
 
-A node deletes a replica that is lost only when the group has taken the new one in by a committed
-configuration: that took a majority without the lost one, so what is left of its log is not needed.
-Without such a majority it may be the only copy, from which an operator can recover the group.
+A node deletes a lost replica only after a committed configuration has added its replacement. That
+commit needed a majority without the lost replica, so the rest of its log is not needed. Without
+such a majority, that log may be the only copy from which an operator can recover the group.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 
 GROUPS_MAX: Final = 1_000
-"""Of one call; the others are asked for in the next round."""
+"""The maximum number of groups per call. The rest are requested in the next round."""
 TIMEOUT_MS: Final = 2_000.0
 
 Members = Mapping[GroupId, tuple[ReplicaId, ...]]
@@ -31,13 +31,13 @@ _log = logging.getLogger(__name__)
 
 
 class CommittedMembers:
-    """What the leaders say, one call a leader."""
+    """Queries the committed members of Raft groups, with one call per leader."""
 
     def __init__(self, view: ClusterView, host: GroupHost, channels: PeerChannels) -> None:
         self._view, self._host, self._channels = view, host, channels
 
     async def of(self, group_ids: Sequence[GroupId]) -> Members:
-        """Of those of the groups whose leader is known and answers."""
+        """Return the members of each group whose leader is known and responds."""
         by_leader: dict[NodeId, list[GroupId]] = {}
         for group_id in group_ids:
             known = self._host.leader_of(group_id)
@@ -65,7 +65,7 @@ class CommittedMembers:
 
 
 async def serve_list_members(host: GroupHost, _: Call, data: bytes) -> bytes:
-    """The other end. Raises CallFailed."""
+    """Serve ListMembers for the groups that this node leads. Raises CallFailed."""
     response = pb.ListMembersResponse()
     for asked in decoded(pb.ListMembersRequest, data).group_ids[:GROUPS_MAX]:
         group = host.groups.get(GroupId(asked))

@@ -1,12 +1,15 @@
-"""Asks other nodes about the cluster and about this node, and waits for their answers.
+"""Asks other nodes about the cluster and about this node.
 
-What follows from the answers is decided by `membership_rules`, where all cases are listed.
+`membership_rules` lists all cases and decides what follows from the answers.
 
-A cluster is bootstrapped once. Every controller starts blank with the same list; the first of them
-waits until all others answer and are blank, writes the bootstrap record (cluster id, and the voters with
-their directory ids) to its disk, and from then on answers with it. The others ask until they get it. A
-crash in the middle resumes: before the record is on that controller's disk nothing has happened, and
-afterwards it is only passed on. Rejected: pushing the record to the others (two ways for one thing).
+A cluster is bootstrapped once. Every controller starts blank with the same list of controllers. The
+first in the list waits until all others respond and are blank. It then writes the bootstrap record
+(the cluster id, and the voters with their directory ids) to its disk, and includes it in every
+later answer. The others poll until they receive it.
+
+A crash during the bootstrap is harmless. Before the record is on the first controller's disk
+nothing has happened, and afterwards the record is only passed on. The record is not also pushed to
+the others, because that would be a second mechanism for the same purpose.
 """
 
 from __future__ import annotations
@@ -40,40 +43,43 @@ from streamlog.model.settings.node import NodeConfig
 ASK_TIMEOUT_MS: Final = 1_000
 ASK_PAUSE_MS: Final = 100
 REPORT_EVERY: Final = 100
-"""Rounds of asking in vain after which the log says what is missing."""
+"""The number of unsuccessful rounds after which the node logs what it is waiting for."""
 DUPLICATE_TIMEOUTS: Final = 3
-"""Election timeouts for which a process that died may still be taken for alive."""
+"""The number of election timeouts for which a dead process may still appear alive."""
 DUPLICATE_MS_MIN: Final = 5_000
-"""However short those are: who answers may be busy, or far away."""
+"""The minimum for that wait, because the nodes that answer may be busy or far away."""
 CLAIM_WAIT_MS: Final = 500
-"""Longer than most pauses between two calls of a member (TransportSettings.backoff_max_ms, 500 to
-1,000 ms for each of two streams of each member), short enough for the start of a fresh node."""
+"""How long a node waits for a membership claim before it bootstraps alone.
+
+This is longer than most pauses between two calls from a member (TransportSettings.backoff_max_ms,
+500 to 1,000 ms for each of a member's two streams), and short enough for the start of a fresh node.
+"""
 CLAIMS_MAX: Final = 100
-"""Heard since the start; further ones are not taken."""
+"""The number of distinct claims that are accepted per start. Further ones are ignored."""
 
 _log = logging.getLogger(__name__)
 
 
 class Claims:
-    """Membership claims of other clusters, from the first call of a peer on; each is handed out once."""
+    """Queues the membership claims of other clusters. Each distinct claim is delivered once."""
 
     def __init__(self) -> None:
         self._heard: set[MembershipClaim] = set()
         self._waiting: asyncio.Queue[MembershipClaim] = asyncio.Queue()
 
     def heard(self, claim: MembershipClaim) -> None:
-        """A node of another cluster called this one as a member."""
+        """Record that a node of another cluster called this node as one of its members."""
         if claim not in self._heard and len(self._heard) < CLAIMS_MAX:
             self._heard.add(claim)
             self._waiting.put_nowait(claim)
 
     async def next(self) -> MembershipClaim:
-        """The next one, as soon as there is one."""
+        """Wait for the next claim and return it."""
         return await self._waiting.get()
 
 
 class Discovery:
-    """Of one start of a node."""
+    """Finds this node's cluster at startup, and keeps checking that the node may run."""
 
     def __init__(
         self,
@@ -93,8 +99,11 @@ class Discovery:
         self._channels, self._random, self._claims = channels, random, claims
 
     async def refuse_duplicate(self) -> int:
-        """Return when no other process with this identity is heard: the highest LSN up to which the
-        others heard that the journal here was durable; 0: they did not. Raises IDENTITY_IN_USE."""
+        """Wait until no other process with this identity is seen, or raise IDENTITY_IN_USE.
+
+        Return the highest LSN up to which other nodes know that this node's journal was durable, or
+        0.
+        """
         config = self._config
         own = (config.node_id, config.advertised)
         addresses = [controller[1] for controller in config.controllers if controller != own]
@@ -110,10 +119,11 @@ class Discovery:
         raise refusal
 
     async def find(self) -> BootstrapRecord:
-        """The cluster of this node, waiting as long as it takes. When the bootstrap record names this
-        node it is on the disk already; else the node has yet to register.
+        """Return the bootstrap record of this node's cluster, waiting as long as necessary.
 
-        Raises StreamlogError: CLUSTER_MISMATCH, NODE_ID_TAKEN, INVALID_CONFIG.
+        If the record names this node, it is already saved on disk. Otherwise a blank node must
+        still register. Raises StreamlogError with CLUSTER_MISMATCH, NODE_ID_TAKEN or
+        INVALID_CONFIG.
         """
         known = self._local.state.bootstrap_record
         if known is not None:
@@ -142,7 +152,10 @@ class Discovery:
             await asyncio.sleep(ASK_PAUSE_MS / 1_000)
 
     async def _bootstrap(self, answers: Sequence[NodeAnswer]) -> BootstrapRecord:
-        """A new cluster. Raises NODE_ID_TAKEN when another one claims its only controller."""
+        """Return the bootstrap record of a new cluster.
+
+        Raises NODE_ID_TAKEN if this node is the only controller and another cluster claims it.
+        """
         if self._config.bootstraps_alone:
             try:
                 async with asyncio.timeout(CLAIM_WAIT_MS / 1_000):
@@ -155,15 +168,17 @@ class Discovery:
         return rules.new_record(cluster_id, self._config, self._identity, answers)
 
     async def watch_claims(self, caught_up: asyncio.Event) -> None:
-        """Log each cluster that claims this member of another one. Raises CLUSTER_MISMATCH when this
-        node knows no other one of its cluster: what clients meant for the other would end up here.
+        """Log every other cluster that claims this node as a member.
 
-        `caught_up`: the view shows the nodes of the cluster as of this start."""
+        Raises CLUSTER_MISMATCH if this node knows no other node of its own cluster, because
+        requests meant for the other cluster would end up here. `caught_up` is set once the view
+        shows the cluster's nodes as of this start.
+        """
         while True:
             claim = await self._claims.next()
             cluster_id = self._view.cluster_id
             if claim.cluster_id == cluster_id:
-                continue  # heard while the directory was blank
+                continue  # received while the directory was blank
             refusal = rules.claim_refusal(claim, self._identity.node_id, cluster_id)
             _log.error(
                 "claimed_by_another_cluster",
@@ -179,8 +194,11 @@ class Discovery:
                 raise refusal
 
     async def check_running(self, caught_up: asyncio.Event) -> None:
-        """One round of asking about a node that runs. Only a node that holds nothing can be removed,
-        and nobody tells it: it asks. Raises NODE_ID_TAKEN, CLUSTER_MISMATCH."""
+        """Ask other nodes once whether this node may keep running.
+
+        A removed node is not notified, so it must ask. Only a node without partitions can be
+        removed. Raises NODE_ID_TAKEN or CLUSTER_MISMATCH.
+        """
         alone = caught_up.is_set() and len(self._view.nodes()) <= 1
         if alone:
             answers = await self._ask_controllers()
@@ -193,7 +211,7 @@ class Discovery:
             rules.check_running(self._identity.node_id, self._view.cluster_id, answer, alone=alone)
 
     async def _ask_controllers(self) -> Sequence[NodeAnswer]:
-        """Those of the other listed controllers that answer, each at its address."""
+        """Return the answers of the other listed controllers that respond with the expected id."""
         expected = {
             address: node_id
             for node_id, address in self._config.controllers
@@ -215,7 +233,7 @@ class Discovery:
         return answers
 
     async def _ask(self, addresses: Iterable[str]) -> Sequence[NodeAnswer]:
-        """Of the nodes there that answer."""
+        """Return the answers of the nodes that respond at these addresses."""
         answers = await asyncio.gather(*(self._describe(address) for address in addresses))
         return [answer for answer in answers if answer is not None]
 
@@ -240,7 +258,7 @@ class Discovery:
         )
 
     async def serve(self, _: Call, request: bytes) -> bytes:
-        """DescribeNode on this node."""
+        """Serve DescribeNode."""
         try:
             asking = NodeId(pb.DescribeNodeRequest.FromString(request).node_id)
         except DecodeError:
@@ -263,7 +281,7 @@ class Discovery:
         return response.SerializeToString()
 
     def _warn_of_old_list(self, remembered: Sequence[NodeId]) -> None:
-        """With this configuration a blank disk would form a cluster of its own."""
+        """Warn if, with this configuration, a blank disk would form a cluster of its own."""
         listed = [node_id for node_id, _ in self._config.controllers]
         if self._config.bootstrap and remembered and listed != list(remembered):
             _log.warning(
@@ -277,7 +295,7 @@ class Discovery:
             )
 
     def _report(self, answers: Sequence[NodeAnswer]) -> None:
-        """What a blank node waits for."""
+        """Log what this blank node is waiting for."""
         ours = controllers_text(self._config)
         for answer in rules.other_lists(self._config, answers):
             _log.warning(

@@ -1,13 +1,14 @@
-"""Empties nodes that are drained, and evens out preferred leaders and replicas: as the metadata
-leader.
+"""Empties drained nodes and balances preferred leaders and replicas, on the metadata leader.
 
-Only the condition of the nodes is stored. Each round looks at the replicas that are still there and
-asks for some more moves, as long as the cluster has fewer than MOVING_MAX under way. So a new metadata
-leader continues, and new partitions or returning nodes are seen.
+Only each node's condition is stored, not a plan. Each round finds the replicas that remain on
+drained nodes and requests more moves, as long as fewer than MOVING_MAX are in progress in the
+cluster. A new metadata leader therefore continues the work, and new partitions and returning nodes
+are taken into account.
 
-Replicas are evened out only where `balance.replicas` says so. Who is the preferred leader costs no
-copy, so that is evened unless `balance.leaders` is off: a few at a time, and only while every node
-lives and is in service and nothing moves, because what is uneven then stays so.
+Replicas are balanced only if `balance.replicas` is on. Changing a preferred leader copies no data,
+so preferred leaders are balanced unless `balance.leaders` is off. That happens a few at a time, and
+only while every node is alive and in service and no partition is moving, because only then is an
+imbalance permanent.
 """
 
 from __future__ import annotations
@@ -29,17 +30,17 @@ from streamlog.model.settings.live import LiveSettings
 
 ROUND_MS: Final = 500
 BALANCE_EVERY: Final = 20
-"""Rounds between two looks at the balance."""
+"""The number of rounds between two checks of the balance."""
 MOVING_MAX: Final = 32
 BALANCE_MOVES_MAX: Final = 16
-"""Of replicas, or of preferred leaders, at a look."""
+"""The maximum number of replicas, or of preferred leaders, that one check moves."""
 EXECUTE_TIMEOUT_MS: Final = 5_000
 
 _log = logging.getLogger(__name__)
 
 
 def assignments(state: MetadataState, moves: Sequence[Move]) -> tuple[Assignment, ...]:
-    """The moves as a command names them."""
+    """Convert planned moves to the assignments of a command."""
     return tuple(
         Assignment(state.topics[move.partition.topic_id].name, move.partition.number, move.node_ids)
         for move in moves
@@ -47,7 +48,7 @@ def assignments(state: MetadataState, moves: Sequence[Move]) -> tuple[Assignment
 
 
 class Drain:
-    """Of one node; it does something while that leads the metadata."""
+    """Requests the moves for draining and balancing while this node leads the metadata."""
 
     def __init__(
         self, settings: LiveSettings, view: ClusterView, host: GroupHost, executor: Executor
@@ -55,10 +56,10 @@ class Drain:
         self._settings, self._view, self._host, self._executor = settings, view, host, executor
         self._rounds = 0
         self._even: Mapping[int, Topic] | None = None
-        """Topics in which no preferred leader was left to be changed."""
+        """The `topics` mapping in which the last check found no preferred leader to change."""
 
     async def round(self) -> None:
-        """Ask for what is due now."""
+        """Request the moves that are due now."""
         state = self._view.state
         if state is None or not self._executor.leads:
             return
@@ -87,7 +88,7 @@ class Drain:
         return ReassignPartitions(assignments(state, moves), order_only=True) if moves else None
 
     def _leaders_to_even(self, state: MetadataState) -> list[Move]:
-        """Other preferred leaders; none while a node is to be emptied or is in maintenance."""
+        """Plan changes of preferred leaders, unless a node is draining or in maintenance."""
         in_service = all(node.condition is NodeCondition.ACTIVE for node in state.nodes.values())
         if not in_service or self._even is state.topics:
             return []

@@ -1,4 +1,4 @@
-"""Executes commands on this node when it leads the metadata, its own and those of other nodes."""
+"""Executes local and forwarded commands while this node leads the metadata."""
 
 from __future__ import annotations
 
@@ -55,13 +55,14 @@ from streamlog.model.errors import Reason, StreamlogError
 MetadataRuntime = StateMachineRuntime[MetadataState, Command, Record]
 
 EXECUTE_TIMEOUT_MAX_MS: Final = 60_000
-"""Longest that the metadata leader works at a command of another node; the caller's own bound is
-usually shorter, and cancels the call."""
+"""The longest that the metadata leader works on a forwarded command. The caller's own timeout is
+usually shorter, and cancels the call.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Executed:
-    """What a command led to."""
+    """The result of a metadata command."""
 
     metadata_offset: Offset
     bootstrap_record: BootstrapRecord
@@ -73,7 +74,7 @@ class Executed:
 
 
 class Executor:
-    """Commands on the local replica of the metadata."""
+    """Runs commands on the local replica of the metadata, if that is the leader."""
 
     def __init__(
         self,
@@ -86,18 +87,18 @@ class Executor:
         self._runtime: MetadataRuntime | None = None
 
     def attach(self, runtime: MetadataRuntime) -> None:
-        """The local replica is there from now on."""
+        """Set the local replica of the metadata, once it exists."""
         self._runtime = runtime
 
     @property
     def leads(self) -> bool:
-        """This node leads the metadata, as far as it knows."""
+        """Whether this node believes that it leads the metadata."""
         return self._runtime is not None and self._runtime.group.role is Role.LEADER
 
     async def execute(self, command: Command, timeout_ms: float) -> Executed:
-        """Decide and commit as the leader.
+        """Decide and commit a command as the leader.
 
-        Raises StreamlogError: NOT_LEADER with the leader's address, a refusal, or
+        Raises StreamlogError: NOT_LEADER with the leader's address, the command's refusal, or
         METADATA_OUTCOME_UNKNOWN.
         """
         runtime, bootstrap_record = self._runtime, self._local.state.bootstrap_record
@@ -145,12 +146,12 @@ class Executor:
                 return executed
 
     def _dead_nodes(self) -> tuple[NodeId, ...]:
-        """Registered nodes that this node, the metadata leader, does not hear of."""
+        """Return the registered nodes that appear dead to this node, the metadata leader."""
         state = self._view.state
         return () if state is None else state.dead_nodes(self._host.live_nodes())
 
     def _lost_voters(self, members: Membership) -> tuple[NodeId, ...]:
-        """Controllers that registered with another replica than the one that votes."""
+        """Return the controllers whose registered metadata replica is not the one that votes."""
         return _nodes(
             replica
             for replica in (*members.voters, *members.old_voters)
@@ -169,7 +170,7 @@ class Executor:
         request = decoded(pb.ExecuteRequest, data)
         try:
             if not self.leads:
-                raise self._not_leader()  # Only the leader judges who belongs to the cluster.
+                raise self._not_leader()  # Only the leader checks the caller's cluster.
             caller = whole(request.cluster_id_high, request.cluster_id_low)
             check_caller(caller, self._view.cluster_id)
             command = command_from_proto(request.command)
@@ -183,12 +184,12 @@ class Executor:
 
 
 def _nodes(replicas: Iterable[Replica]) -> tuple[NodeId, ...]:
-    """Of the replicas, ascending, each once."""
+    """Return the distinct node ids of the replicas in ascending order."""
     return tuple(sorted(dict.fromkeys(replica.node_id for replica in replicas)))
 
 
 def encode_executed(executed: Executed) -> bytes:
-    """Wire form of an answer."""
+    """Serialize a result as an ExecuteResponse."""
     response = pb.ExecuteResponse(
         metadata_offset=executed.metadata_offset,
         first_producer_id=executed.first_producer_id,
@@ -205,7 +206,7 @@ def encode_executed(executed: Executed) -> bytes:
 
 
 def decode_executed(data: bytes) -> Executed:
-    """From the wire form. Raises DecodeError."""
+    """Parse an ExecuteResponse. Raises DecodeError."""
     message = pb.ExecuteResponse.FromString(data)
     bootstrap_record = bootstrap_record_from_proto(message.bootstrap_record)
     return Executed(

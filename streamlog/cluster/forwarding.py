@@ -1,13 +1,13 @@
-"""Brings a command to the metadata leader, wherever that is, and its answer back.
+"""Sends a command to the current metadata leader and returns its result.
 
-A definite "not now" (NOT_LEADER, no leader, a full queue) is tried again until the time is up. An
-answer that never came may hide a change that was made; the command is sent again all the same,
-because every command is harmless when it is repeated (topics: `request_id`; registrations are
-idempotent; a block of producer ids at worst is wasted). Only when the time is up with no answer
-after one that got lost, METADATA_OUTCOME_UNKNOWN says so.
+A definite but temporary refusal (NOT_LEADER, no leader, a full queue) is retried until the timeout.
+A missing response may hide a change that was made. The command is still sent again, because every
+command is safe to repeat: topic commands have a `request_id`, registrations are idempotent, and at
+worst a block of producer ids is wasted. METADATA_OUTCOME_UNKNOWN is raised only if a response was
+lost and no later attempt got a result before the timeout.
 
-CLUSTER_MISMATCH is a "not here" for a node that remembers several controllers: one of them that
-lost its disk may have become a cluster of its own, and lead that.
+A node that remembers several controllers also retries after CLUSTER_MISMATCH. One of those
+controllers may have lost its disk and become the leader of a cluster of its own.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from streamlog.model.settings.node import NodeConfig
 BACKOFF_MIN_MS: Final = 20.0
 BACKOFF_MAX_MS: Final = 500.0
 ATTEMPT_TIMEOUT_MS: Final = 2_000.0
-"""A command is sent again, maybe elsewhere, after so long without an answer."""
+"""After this long without a response, the command is sent again, possibly to another node."""
 
 _TRY_AGAIN: Final = frozenset(
     {Reason.NOT_LEADER, Reason.LEADER_NOT_AVAILABLE, Reason.METADATA_UNAVAILABLE, Reason.OVERLOADED}
@@ -66,10 +66,10 @@ class Forwarding:
         self._hint: str | None = None
 
     async def execute(self, command: Command, timeout_ms: float) -> Executed:
-        """Execute within `timeout_ms`.
+        """Execute a command within `timeout_ms`.
 
-        Raises StreamlogError: the refusal, METADATA_UNAVAILABLE (certainly not done), or
-        METADATA_OUTCOME_UNKNOWN.
+        Raises StreamlogError: the command's refusal, METADATA_UNAVAILABLE (certainly not executed),
+        or METADATA_OUTCOME_UNKNOWN.
         """
         deadline = self._clock.monotonic_ms() + timeout_ms
         backoff_ms, unknown = BACKOFF_MIN_MS, False
@@ -85,7 +85,7 @@ class Forwarding:
                     raise
             except CallFailed as failed:
                 last, unknown = str(failed), True
-            # Half to all of the backoff: those who lost the same leader come back one by one.
+            # Jitter the backoff, so that nodes that lost the same leader do not retry together.
             pause_ms = backoff_ms * (0.5 + self._random.random() / 2)
             backoff_ms = min(2 * backoff_ms, BACKOFF_MAX_MS)
             await asyncio.sleep(min(pause_ms, max(left_ms, 0)) / 1_000)
@@ -119,13 +119,15 @@ class Forwarding:
             ) from error
 
     def _is_stray(self, error: StreamlogError) -> bool:
-        """The refusal comes from one controller that is another cluster now, and says nothing about
-        the cluster of this node."""
+        """Return whether the refusal may come from a controller that now forms another cluster.
+
+        Such a refusal says nothing about this node's cluster.
+        """
         mismatch = error.reason is Reason.CLUSTER_MISMATCH
         return mismatch and len(remembered_controllers(self._host)) > 1
 
     def _choose(self) -> str | None:
-        """Where to try: what the last one said, what this node knows, then each controller."""
+        """Choose the next address: the last hint, or the known leader and the controllers in turn."""
         if self._hint is not None:
             hint, self._hint = self._hint, None
             return hint

@@ -1,16 +1,17 @@
-"""Brings the groups that this node leads to the members that the metadata asks for.
+"""Changes the members of the Raft groups that this node leads to those desired by the metadata.
 
-A leader takes one step at a time (`membership_steps`), in rounds; a new leader, or a restarted node, goes
-on where the last one stopped, because what is wanted is in the metadata, and what is so in the group.
+A leader takes one step per round (`membership_steps`). A new leader or a restarted node continues
+where the last one stopped, because the desired members are in the metadata and the actual members
+are in the group's log.
 
-Group 0: controllers vote; every other registered node follows as a learner; a removed node is neither. A
-node whose replica was lost is named with another replica id from then on. A controller that a forced
-recovery left behind comes back by itself, as a learner at first.
+In group 0 (the metadata), the controllers vote and every other registered node is a learner. A
+removed node is neither. A node whose replica was lost gets a new replica id. A controller that a
+forced recovery left out rejoins automatically, at first as a learner.
 
-Partitions: only those that the metadata calls `moving` are looked at. When a group has come to what is
-wanted its leader tells the metadata; only then do the nodes that are left behind delete their replicas.
-At most COPIES_MAX groups of a node copy to new replicas at a time, at the pace that
-`replication.multiraft.copy_rate` sets.
+Only the partitions that the metadata marks as `moving` are examined. When a group has reached its
+desired placement, its leader reports that to the metadata, which settles the move. Only then do the
+former nodes delete their replicas. At most COPIES_MAX groups per node copy to new replicas at a
+time, at the rate that `replication.multiraft.copy_rate` sets.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ _log = logging.getLogger(__name__)
 
 
 def wanted_members(state: MetadataState) -> Membership:
-    """The members that group 0 shall have."""
+    """Return the desired members of group 0."""
     initial_members = {
         replica.node_id: replica for replica in state.bootstrap_record.membership.voters
     }
@@ -65,8 +66,7 @@ def wanted_members(state: MetadataState) -> Membership:
 async def change_metadata_members(
     view: ClusterView, group: ReplicatedGroup, host: GroupHost
 ) -> None:
-    """Take steps while this node leads group 0 and it has other members than wanted, until
-    cancelled."""
+    """Step group 0 towards its desired members whenever this node leads it, until cancelled."""
     ends = RecentEnds()
     while True:
         target = None if view.state is None else wanted_members(view.state)
@@ -83,15 +83,15 @@ async def change_metadata_members(
 
 
 class PartitionMoves:
-    """Of one node."""
+    """Carries out the moves of the partitions that this node leads."""
 
     def __init__(self, view: ClusterView, host: GroupHost, forwarding: Forwarding) -> None:
         self._view, self._host, self._forwarding = view, host, forwarding
         self._ends: dict[GroupId, RecentEnds] = {}
-        """Of the groups that move and were led here in the last round."""
+        """The recent log ends of the moving groups that this node led in the last round."""
 
     async def run(self) -> None:
-        """Take steps while anything moves, until cancelled."""
+        """Take steps whenever a partition is moving, until cancelled."""
         while True:
             state = self._view.state
             if state is None or not state.moving:
@@ -101,7 +101,7 @@ class PartitionMoves:
             await asyncio.sleep(ROUND_MS / 1_000)
 
     async def _round(self, state: MetadataState) -> None:
-        """One step of each group that this node leads."""
+        """Take one step for each moving group that this node leads."""
         live = self._host.live_nodes()
         led = [
             (partition, group)
@@ -154,7 +154,7 @@ class PartitionMoves:
 
 
 def _copies(partition: Partition, group: ReplicatedGroup) -> bool:
-    """Replicas that shall vote do not yet: they are copied to, or are to be."""
+    """Return whether a desired replica is not a voter yet, and so needs a copy of the log."""
     return any(not group.membership.is_voter(each.replica_id) for each in partition.replicas)
 
 

@@ -1,19 +1,19 @@
-"""Elects preferred leaders after a failure, and moves leaders off a node that stops or is out of
-service.
+"""Elects preferred leaders, and moves leadership off a node that stops or is out of service.
 
-Every partition has a preferred leader, spread over the nodes when it was placed. After a failure
-others lead, and the node that comes back leads nothing. So each node checks at an interval what it
-leads, and hands it to the preferred leader when that one lives and has nearly everything. There is no
-coordinator, and no ping-pong: only one node is preferred.
+Every partition has a preferred leader. Placement spreads these over the nodes. After a node fails,
+other nodes lead its partitions, and it leads nothing when it returns. Each node therefore checks
+periodically what it leads, and hands a partition to its preferred leader if that node is alive and
+nearly caught up. This needs no coordinator, and leadership cannot bounce, because only one node is
+preferred.
 
-A node in maintenance, or one that is drained, leads only what no other node can lead: it hands over in
-rounds, and no node hands over to it.
+A node that is in maintenance or drained leads only what no other node can lead. It hands over
+leadership in rounds, and no node hands leadership to it.
 
-Before a node stops it hands over all it leads. Its clients then wait for a transfer (milliseconds)
-and not for an election timeout.
+Before a node stops, it hands over everything that it leads. Its clients then wait for a transfer,
+which takes milliseconds, instead of an election timeout.
 
-Invariant: a partition is handed over only to a voter that lives and lacks at most LAG_MAX offsets,
-because its leader takes nothing new while the other catches up.
+Invariant: leadership is handed only to a live voter that is at most LAG_MAX offsets behind, because
+the leader accepts no writes while its successor catches up.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ from streamlog.cluster.view import ClusterView
 
 OUT_OF_SERVICE_CHECK_MS: Final = 500
 RETURNS_CONCURRENT: Final = 8
-"""It is not urgent, and each transfer holds a partition up for a moment."""
+"""The limit on concurrent transfers that are not urgent. Each briefly pauses a partition."""
 LEAVES_CONCURRENT: Final = 64
 
 _log = logging.getLogger(__name__)
 
 
 class Leadership:
-    """Moves the leaderships of this node."""
+    """Hands the leadership of this node's Raft groups to other nodes."""
 
     def __init__(self, node_id: NodeId, view: ClusterView, host: GroupHost) -> None:
         self._node_id, self._view, self._host = node_id, view, host
@@ -47,10 +47,10 @@ class Leadership:
         """Groups whose preferred leader was ready in the last round."""
 
     async def elect_preferred_leaders(self) -> int:
-        """One round; returns how many groups were handed over.
+        """Run one round of handing groups to their preferred leaders. Return how many moved.
 
-        A group is handed over when two rounds in a row find its preferred leader ready: a node
-        that comes and goes gets nothing.
+        The preferred leader must be ready in two consecutive rounds, so a flapping node gets
+        nothing.
         """
         ready = {
             group_id: (group, target)
@@ -68,15 +68,15 @@ class Leadership:
         return sum(moved)
 
     async def elect_preferred_leader(self, group: ReplicatedGroup) -> bool:
-        """Hand a partition that this node leads to its preferred leader now, if that one is ready.
+        """Hand a partition that this node leads to its preferred leader now, if that is ready.
 
-        Returns whether it was handed over.
+        Return whether it was handed over.
         """
         target = self._preferred_leader_of(group) if group.established else None
         return target is not None and await transfer_leadership(group, [target])
 
     async def leave_out_of_service(self) -> None:
-        """One round: a node in maintenance, or one that is drained, hands over all it leads."""
+        """Run one round of handing over everything, if this node is in maintenance or drained."""
         if self._in_service(self._node_id):
             return
         moved = await gather_bounded(
@@ -91,9 +91,9 @@ class Leadership:
         return node is None or node.condition is NodeCondition.ACTIVE
 
     async def leave(self, timeout_ms: int) -> int:
-        """Hand over everything this node leads; returns how much it still leads at the end.
+        """Hand over every group that this node leads, and return how many it still leads.
 
-        The metadata goes last: clients ask for new leaders while the others move.
+        The metadata goes last, because clients ask for the new leaders while the other groups move.
         """
         groups = sorted(self._led(), key=lambda group_id: (group_id == METADATA_GROUP, group_id))
         if not groups or not timeout_ms:
@@ -104,13 +104,13 @@ class Leadership:
                     [partial(self.hand_over, group_id) for group_id in groups], LEAVES_CONCURRENT
                 )
         except TimeoutError:
-            pass  # what is left is elected after the stop
+            pass  # The remaining groups elect new leaders after the stop.
         left = len(self._led())
         _log.info("leadership_handed_over", extra={"moved": len(groups) - left, "left": left})
         return left
 
     async def hand_over(self, group_id: GroupId) -> bool:
-        """Hand one group over; whether it is led elsewhere now."""
+        """Hand over one group, and return whether that ended this node's leadership."""
         group = self._host.groups.get(group_id)
         if group is None or not group.established:
             return False
@@ -122,7 +122,7 @@ class Leadership:
         }
 
     def _preferred_leader_of(self, group: ReplicatedGroup) -> NodeId | None:
-        """The preferred leader, if it is another node that is ready."""
+        """Return the preferred leader if it is another node and is ready, or else None."""
         creation = group.creation
         placed = self._view.partition(creation.topic_id, creation.partition)
         if placed is None or placed.group_id != creation.group_id:
@@ -132,7 +132,7 @@ class Leadership:
         return preferred if is_ready else None
 
     def _successors(self, group: ReplicatedGroup) -> list[NodeId]:
-        """Nodes that could lead: the one that has most first, spread where several have all."""
+        """Return the nodes that could lead, most caught up first. Ties rotate by group id."""
         live = self._host.live_nodes()
         progress = group.replica_progress()
         end = group.log.end.end

@@ -1,26 +1,27 @@
-"""Makes this node hold what the metadata puts on it: creates and removes replicas of partitions.
+"""Creates and removes this node's replicas of partitions, as the metadata places them.
 
 Rules:
-1. A replica that was created here once and is gone has lost data: it is not made anew (it would
-   vote with a blank memory) but reported, and stays out until the metadata places another, of a
-   new id, here. `LocalState.created_through` tells.
-2. A replica that is here and may have forgotten its votes (`ReplicaLog.lost`) is reported likewise.
-   When another is placed here, it is removed, but not before the group has taken the new one in by
-   a committed configuration (`committed_members`): else what is left of it may still be needed.
-3. A replica is removed only because of a committed record: its topic was deleted, or its move away
-   was settled, or (2). A group the metadata has not heard of is left alone and reported.
-4. Until the metadata is replayed up to `created_through`, nothing is done: everything below was
-   carried out before the restart, removals included.
-5. When part of the journal could not be read, the creation of a replica may be forgotten of which
-   `LocalState` does not tell yet. So every replica that should be here, and is not, is taken for
-   one that was (rule 1), as of this start's registration: whatever was carried out before it lies
-   below it in the metadata's log.
-6. A replica that comes to a node which an older one of its partition has yet to leave is created
-   when that is gone; `LocalState.waiting` tells that it is not lost meanwhile.
+1. A replica that was once created here and is now missing has lost data. It is not recreated,
+because it would vote without remembering its earlier votes. It is reported, and stays out until the
+metadata places a replica with a new id here. `LocalState.created_through` shows which replicas were
+created.
+2. A replica that exists but may have forgotten its votes (`ReplicaLog.lost`) is reported too. It is
+removed when a replacement is placed here, but only after a committed configuration of its Raft
+group has added the replacement (`committed_members`). Until then the rest of its log may be needed.
+3. A replica is removed only because of a committed record: its topic was deleted, its move away was
+settled, or rule 2 applies. A group that the metadata does not know is left alone and reported.
+4. Nothing is done until the metadata is replayed up to `created_through`. Everything below that
+offset, including removals, was carried out before the restart.
+5. If part of the journal was unreadable, the node may have forgotten a creation that `LocalState`
+does not cover yet. Every replica that should be here and is missing is then treated as lost (rule
+1). This is evaluated once this start's registration is applied, because everything that was carried
+out earlier precedes that record in the metadata log.
+6. If a replica is placed on a node that still has an older replica of the same partition, it is
+created after the older one is gone. `LocalState.waiting` records that it is not lost meanwhile.
 
-Creations run CREATIONS_CONCURRENT at a time, so that they share journal flushes, and the mark is
-saved once a round: after its creations, and before its removals. For a crash after a removal must
-not lead to a state in which what was removed should still be here.
+Creations run CREATIONS_CONCURRENT at a time, so that they share journal flushes. `created_through`
+is saved per round, after its creations and also before its removals. Otherwise a crash after a
+removal could leave a state in which the removed replica is still expected here.
 """
 
 from __future__ import annotations
@@ -56,18 +57,25 @@ CREATIONS_CONCURRENT: Final = 128
 RETRY_PAUSE_MS: Final = 500
 RENEW_TIMEOUT_MS: Final = 5_000
 LEAD_PAUSE_MS: Final = 20
-"""Before the creation of replicas that shall lead: a candidate whose voters are not there yet loses
-an election timeout. Nodes hear of a creation a few ms apart."""
+"""The pause before creating the replicas that will lead. Nodes learn of a creation a few ms apart,
+and a candidate whose voters do not exist yet loses an election timeout.
+"""
 CREATION_MS: Final = 5
-"""What a node is given for each replica of a round, before others stand for election in its place.
-Else the fastest node would lead all of a large topic, and keep the others busy with that."""
+"""The time per replica of a round that a preferred leader gets before others stand for election.
+
+Without it, the fastest node would lead all partitions of a large topic and keep the other nodes
+busy.
+"""
 KIND: Final = "partition"
 
 _log = logging.getLogger(__name__)
 
 
 class LocalReplicas:
-    """Follows the applied metadata. Implements replication.runtime.applied.AppliedListener."""
+    """Keeps this node's replicas in line with the applied metadata.
+
+    Implements replication.runtime.applied.AppliedListener.
+    """
 
     def __init__(
         self,
@@ -77,8 +85,9 @@ class LocalReplicas:
         members_of: Callable[[Sequence[GroupId]], Awaitable[Members]],
         is_registered: Callable[[], bool],
     ) -> None:
-        """`members_of` asks the leaders of groups; see CommittedMembers.of. `is_registered`: the
-        metadata that is applied here names this start of the node."""
+        """`members_of` asks group leaders for their members (see CommittedMembers.of).
+        `is_registered` returns whether the applied metadata contains this start's registration.
+        """
         self._identity, self._host, self._local = identity, host, local
         self._members_of, self._is_registered = members_of, is_registered
         self._state: MetadataState | None = None
@@ -91,14 +100,17 @@ class LocalReplicas:
         self._unknown: dict[GroupId, None] = {}
         self._waiting: dict[GroupId, ReplicaId] = {}
         self._gone: dict[GroupId, ReplicaId] = {}
-        """Replicas that were here once, where one is that was here before them: a damaged journal
-        forgot that they came."""
+        """Replicas that once existed here, while the store has their predecessor instead, because a
+        damaged journal forgot their creation.
+        """
         self._listeners: list[Callable[[], None]] = []
 
     @property
     def lost(self) -> Sequence[Partition]:
-        """Partitions whose replica was here and is gone, or may have forgotten its votes; they stay
-        out."""
+        """Partitions whose replica here is missing or may have forgotten its votes.
+
+        These replicas do not participate in their groups.
+        """
         return tuple(
             partition
             for group_id, partition in self._lost.items()
@@ -109,7 +121,7 @@ class LocalReplicas:
 
     @property
     def to_renew(self) -> Sequence[tuple[Partition, ReplicaId]]:
-        """Those of them that no other replica was placed here for yet, with the lost one's id."""
+        """The lost partitions that have no replacement here yet, each with the lost replica's id."""
         found: list[tuple[Partition, ReplicaId]] = []
         for partition in self.lost:
             wanted, hosted = self._own(partition), self._host.groups.get(partition.group_id)
@@ -121,7 +133,7 @@ class LocalReplicas:
         return found
 
     async def renew_lost(self, forwarding: Forwarding) -> None:
-        """Ask the metadata for new replicas in the place of those that are lost."""
+        """Ask the metadata to place new replicas that replace the lost ones."""
         for partition, replica_id in self.to_renew:
             command = RenewReplica(partition.topic_id, partition.number, replica_id)
             try:
@@ -131,7 +143,7 @@ class LocalReplicas:
                 return
 
     def on_changed(self, listener: Callable[[], None]) -> None:
-        """It is called after replicas were created or removed here."""
+        """Call `listener` whenever replicas were created or removed on this node."""
         self._listeners.append(listener)
 
     def records_applied(
@@ -155,7 +167,7 @@ class LocalReplicas:
         self._wake.set()
 
     async def run(self) -> None:
-        """Carries out what is due, until cancelled."""
+        """Create and remove replicas as the metadata changes, until cancelled."""
         for group_id, group in self._host.groups.items():
             if group.creation.kind == KIND:
                 self._by_topic.setdefault(group.creation.topic_id, {})[group_id] = None
@@ -172,7 +184,7 @@ class LocalReplicas:
                 self._wake.set()
 
     async def _round(self, state: MetadataState, end: Offset) -> bool:
-        """Bring the touched topics to what `state` says; False when something is left to do."""
+        """Reconcile the changed topics with `state`. Return False if work remains."""
         touched, everything = self._touched, self._everything
         self._touched, self._everything = {}, False
         if everything:
@@ -188,7 +200,7 @@ class LocalReplicas:
             if self._local.state.creations_forgotten:
                 await self._save(end, ())
             return not waiting
-        # Removals first: a replica may come back to a node that an older one has yet to leave.
+        # Remove first, because a new replica may replace an older one on this node.
         if removals:
             await self._save(end, creations)
         failures = await self._carry_out([partial(self._remove, *each) for each in removals])
@@ -223,8 +235,10 @@ class LocalReplicas:
         creations: list[Partition],
         removals: list[tuple[int, GroupId]],
     ) -> bool:
-        """Lost replicas may go whose groups have taken in those that replace them; True when some
-        are left that wait."""
+        """Schedule the replacement of each lost replica whose group has added its successor.
+
+        This extends `creations` and `removals`. Return True if some replacements must still wait.
+        """
         if not replacements:
             return False
         members = await self._members_of([each.group_id for each in replacements])
@@ -236,7 +250,7 @@ class LocalReplicas:
                 removals.append((partition.topic_id, partition.group_id))
                 creations.append(partition)
                 self._waiting.pop(partition.group_id, None)
-                # Between the two nothing is here, and the one to come must not pass for lost.
+                # Between the removal and the creation, the new replica must not count as lost.
                 self._lost.pop(partition.group_id, None)
             else:
                 self._touched[partition.topic_id] = None
@@ -244,7 +258,7 @@ class LocalReplicas:
         return waiting
 
     async def _save(self, end: Offset, due: Sequence[Partition]) -> None:
-        """Everything below `end` is carried out, but for what waits and what is `due`."""
+        """Record that everything below `end` is carried out, except waiting replicas and `due`."""
         waiting = dict(self._waiting)
         for partition in due:
             newest = self._newest(partition)
@@ -263,8 +277,7 @@ class LocalReplicas:
     def _due(
         self, state: MetadataState, touched: dict[int, None]
     ) -> tuple[list[Partition], list[tuple[int, GroupId]], list[Partition]]:
-        """What to create, what to remove, and where a lost replica is to be replaced, for these
-        topics."""
+        """Return the creations, removals and replacements of lost replicas for these topics."""
         creations: list[Partition] = []
         removals: list[tuple[int, GroupId]] = []
         replacements: list[Partition] = []
@@ -305,7 +318,7 @@ class LocalReplicas:
                     if not is_leaving:
                         self._report_lost(partition)
                 elif is_leaving and not partition.is_initial_member(newest):
-                    self._waiting[group_id] = newest.replica_id  # it may be wanted again
+                    self._waiting[group_id] = newest.replica_id  # it may become desired again
                 else:
                     creations.append(partition)
             for group_id in self._by_topic.get(topic_id, {}):
@@ -320,7 +333,7 @@ class LocalReplicas:
         return creations, removals, replacements
 
     async def _carry_out(self, actions: Sequence[Callable[[], Awaitable[None]]]) -> list[Exception]:
-        """Run all, a bounded number at a time; what failed."""
+        """Run the actions with bounded concurrency, and return their errors."""
 
         async def failure_of(action: Callable[[], Awaitable[None]]) -> Exception | None:
             try:
@@ -336,14 +349,14 @@ class LocalReplicas:
         return [failure for failure in failures if failure is not None]
 
     def _own(self, partition: Partition) -> Replica | None:
-        """The replica that shall be in this directory."""
+        """Return the partition's desired replica in this data directory, if there is one."""
         replica = partition.replica_on(self._identity.node_id)
         if replica is None or replica.directory_id != self._identity.directory_id:
             return None
         return replica
 
     def _newest(self, partition: Partition) -> Replica | None:
-        """The last replica that was placed in this directory, leaving or not."""
+        """Return the newest replica placed in this data directory, whether desired or leaving."""
         here = [
             each
             for each in (*partition.replicas, *partition.leaving)
@@ -353,8 +366,11 @@ class LocalReplicas:
         return max(here, key=lambda each: each.replica_id, default=None)
 
     def _was_given_up(self, state: MetadataState, topic: Topic | None, group_id: GroupId) -> bool:
-        """A committed record says that the replica here is needed no more. It is not enough that
-        the metadata does not name it: a replica may be here before its record is replayed."""
+        """Return whether a committed record shows that the local replica is no longer needed.
+
+        Absence from the metadata is not enough, because a replica can exist before its record is
+        replayed.
+        """
         if topic is None:
             return group_id < state.next_group_id
         hosted = self._host.groups[group_id]
@@ -364,7 +380,7 @@ class LocalReplicas:
         return partition.group_id == group_id and _hosted_id(hosted) < partition.next_replica_id
 
     def _is_wanted(self, state: MetadataState, lost: Partition) -> bool:
-        """The replica that was lost is still here, or still the one that shall be here."""
+        """Return whether the lost replica is still here, or is still the desired one here."""
         if lost.group_id in self._host.groups:
             return lost.group_id in self._gone or self._host.groups[lost.group_id].log.lost
         topic = state.topics.get(lost.topic_id)
@@ -374,7 +390,7 @@ class LocalReplicas:
 
     @staticmethod
     def _is_needed(partition: Partition, hosted: ReplicatedGroup) -> bool:
-        """The replica that is here is wanted, or may still be."""
+        """Return whether the local replica is desired, or is leaving and may still be needed."""
         own = _hosted_id(hosted)
         return any(each.replica_id == own for each in (*partition.replicas, *partition.leaving))
 
@@ -406,7 +422,7 @@ class LocalReplicas:
         self._by_topic.setdefault(partition.topic_id, {})[partition.group_id] = None
 
     def _is_coordinated(self, topic_id: int) -> bool:
-        """The topic's logs are those of coordinators."""
+        """Return whether the topic is internal, so that its logs belong to coordinators."""
         topic = None if self._state is None else self._state.topics.get(topic_id)
         return topic is not None and is_internal(topic.name)
 
@@ -444,7 +460,7 @@ class LocalReplicas:
     def _report_unknown(self, group_id: GroupId) -> None:
         if group_id not in self._unknown:
             self._unknown[group_id] = None
-            # After a crash among creations this is so until their record is replayed again.
+            # This is normal after a crash during creations, until their record is replayed.
             _log.info("group_unknown", extra={"group": group_id})
 
 

@@ -1,12 +1,14 @@
-"""What the cluster layer of a node keeps on its own disk: the sealed file `cluster.state`.
+"""Stores the cluster layer's state on this node's disk, in the sealed file `cluster.state`.
 
-It says after a restart which cluster this directory belongs to, and which replicas must be here. A
-replica that was created once and is gone now has lost data: created again it
-would vote with a blank memory, so it stays out, and is reported.
+After a restart, the file says which cluster the directory belongs to and which replicas must exist.
+A replica that was once created and is now missing has lost data. If it were recreated, it would
+vote without remembering its earlier votes, so it stays out and is reported.
 
-Invariant: `bootstrap_record` is set once and never changed; `metadata_group_created` goes back only
-with another `metadata_replica_id`, and `created_through` never falls.
-Invariant: the file is replaced whole; saves follow each other.
+Invariants:
+- `bootstrap_record` is set once and never changes.
+- `metadata_group_created` is reset only together with a new `metadata_replica_id`.
+- `created_through` never decreases.
+- The file is replaced atomically, by one save at a time.
 """
 
 from __future__ import annotations
@@ -40,22 +42,24 @@ class LocalState:
     """Content of `cluster.state`."""
 
     bootstrap_record: BootstrapRecord | None = None
-    """The cluster the node belongs to; None while the directory is blank."""
+    """The cluster that the node belongs to, or None while the directory is blank."""
     metadata_replica_id: ReplicaId | None = None
     """The node's replica of group 0."""
     metadata_group_created: bool = False
     created_through: Offset = Offset(0)
-    """Creations and removals by records of group 0 below this offset were carried out."""
+    """The creations and removals of all metadata records below this offset were carried out."""
     waiting: tuple[tuple[GroupId, ReplicaId], ...] = ()
-    """But for the creation of these: an older replica has yet to leave their place, or was leaving
-    it when this was saved."""
+    """Exceptions to `created_through`: replicas that were not created yet, because an older replica
+    had yet to leave this node, or was leaving it when this was saved.
+    """
     creations_forgotten: bool = False
-    """Part of the journal could not be read: replicas may have been created here, after
-    `created_through` was saved, of which nothing here tells any more."""
+    """Whether part of the journal was unreadable. Replicas that were created after
+    `created_through` was saved may then have left no trace.
+    """
 
 
 class LocalStateFile:
-    """Reads and replaces the file."""
+    """Loads and saves `cluster.state`."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -64,14 +68,14 @@ class LocalStateFile:
 
     @property
     def state(self) -> LocalState:
-        """As it is on the disk."""
+        """The state as it is on the disk."""
         return self._state
 
     async def load(self) -> None:
-        """Read the file; a missing one means blank.
+        """Read the file. A missing file means a blank directory.
 
-        Raises StorageFailed when it is damaged or of a newer version: the node does not know any
-        more which replicas must be here. OSError.
+        Raises StorageFailed if it is damaged or has a newer version, because the node then no
+        longer knows which replicas must exist. Also raises OSError.
         """
         try:
             sealed = await read_sealed(self._disk, PATH, _MAGIC, FORMAT_VERSION)
@@ -92,7 +96,7 @@ class LocalStateFile:
         )
 
     async def save(self, **changes: Any) -> None:
-        """Change fields of LocalState; durable when it returns. Raises OSError."""
+        """Change fields of LocalState, which are durable on return. Raises OSError."""
         async with self._lock:
             before, after = self._state, replace(self._state, **changes)
             if after == before:

@@ -1,42 +1,45 @@
-"""Which cluster a node belongs to, and whether it may go on: every case, judged by pure functions.
+"""Decides which cluster a node belongs to and whether it may continue, in pure functions.
 
-The answer is the cluster id in the directory's identity file (`streamlog/storage/identity.py`). A
-directory takes one in its life: while it is blank, the controllers of its configuration decide which.
-`discovery` asks them and waits, `registration` registers with the leader of the metadata.
+A node belongs to the cluster whose id is in its directory's identity file
+(`streamlog/storage/identity.py`). A directory gets a cluster id only once. While it is blank, the
+controllers in its configuration determine which. `discovery` asks them and waits, and
+`registration` registers with the metadata leader.
 
-| when | what is known | what follows | rule |
+| when | condition | result | rule |
 |---|---|---|---|
-| a member starts | `cluster.state` is missing, or another cluster's | StorageFailed | `check_local_state` |
-| | other nodes hear a live process with its identity, for seconds on end | IDENTITY_IN_USE | `duplicate_refusal` |
-| | more of the listed controllers belong to another cluster than to its own, and more than half as many as its log of the metadata names | CLUSTER_MISMATCH | `check_listed_controllers` |
+| a member starts | `cluster.state` is missing, or belongs to another cluster | StorageFailed | `check_local_state` |
+| | for several seconds, other nodes see a live process with its identity | IDENTITY_IN_USE | `duplicate_refusal` |
+| | more listed controllers belong to another cluster than to its own, and they are more than half as many as the controllers in its metadata log | CLUSTER_MISMATCH | `check_listed_controllers` |
 | a blank node starts | it is the only controller, without `new.cluster` | INVALID_CONFIG | `check_blank` |
 | | the list of controllers has its id at another address | INVALID_CONFIG | `check_blank` |
 | | controllers answer with different bootstrap records | CLUSTER_MISMATCH | `answered_record` |
-| | a controller answers with one that names this node and this directory | it takes that | `own_voter` |
-| | it names this node with another directory: the disk is not the one that voted | NODE_ID_TAKEN | `own_voter` |
-| | it does not name this node | it registers, and follows as a learner | `own_voter` |
-| | all controllers are blank and list the same, it is the first of them, with `new.cluster` | it bootstraps the cluster | `may_bootstrap` |
-| | the same, it is the only controller, and another cluster claims it as a member | NODE_ID_TAKEN | `claim_refusal` |
+| | a controller's bootstrap record names this node and this directory | it adopts the record | `own_voter` |
+| | the record names this node with another directory, so this disk is not the one that voted | NODE_ID_TAKEN | `own_voter` |
+| | the record does not name this node | it registers, and follows as a learner | `own_voter` |
+| | all controllers are blank and have the same list, and it is the first of them and has `new.cluster` | it bootstraps the cluster | `may_bootstrap` |
+| | the same, but it is the only controller and another cluster claims it as a member | NODE_ID_TAKEN | `claim_refusal` |
 | | anything else | it waits | |
-| a node registers | the leader of the metadata is of another cluster than the node, or than the controllers that answered it | CLUSTER_MISMATCH | `check_caller` |
-| | the leader hears another process with its identity | IDENTITY_IN_USE | `check_heard_process` |
+| a node registers | the metadata leader belongs to another cluster than the node, or than the controllers that answered it | CLUSTER_MISMATCH | `check_caller` |
+| | the leader sees another process with its identity | IDENTITY_IN_USE | `check_heard_process` |
 | | its id was removed, or belongs to another directory | NODE_ID_TAKEN | `metadata/nodes.py` |
 | a member runs | a later start of its directory, or of a copy, has registered | IDENTITY_IN_USE | `overtaken_refusal` |
 | | it is the only node of its cluster, and a listed controller belongs to another | CLUSTER_MISMATCH | `check_running` |
 | | it holds no partition, and a node of its cluster answers that it was removed | NODE_ID_TAKEN | `check_running` |
 | | another cluster claims it as a member, and it knows no other node | CLUSTER_MISMATCH | `claim_refusal` |
-| | another cluster claims it, and it knows other nodes | it is logged, because an old address elsewhere must not end a cluster that works | |
+| | another cluster claims it, and it knows other nodes | only logged, because a stale address elsewhere must not stop a working cluster | |
 
-A membership claim: a node of another cluster calls this one as a member of its own, at the address
-that this one registered there (`replication.group.MembershipClaim`). So a node that bootstrapped a
-cluster alone and lost its disk learns that the cluster lives on. A cluster of which no member reaches
-the node is not seen, and a claim may be out of date until its node has heard of a removal.
+A membership claim (`replication.group.MembershipClaim`) arises when a node of another cluster calls
+this node as one of its own members, at the address that this node registered there. This is how a
+node that bootstrapped a cluster alone and then lost its disk learns that the cluster still exists.
+A cluster goes unnoticed if none of its members reaches the node. A claim can be stale until its
+sender has learned of a removal.
 
-The list of controllers counts while the directory is blank. Later it may be out of date, and an initial
-member that lost its disk may have become a cluster of its own: that must not keep the others from
-starting, hence the comparison with the controllers that the node's own log names.
+The configured list of controllers is authoritative only while the directory is blank. Later it may
+be stale, and an initial member that lost its disk may have formed a cluster of its own. That must
+not keep the other members from starting, so the answers are also compared with the controllers in
+the node's own log.
 
-Functions named `check_…` raise the refusal, those named `…_refusal` return it.
+Functions named `check_…` raise the refusal, and those named `…_refusal` return it.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 
 
 class Identity(Protocol):
-    """Who this node is on its disk (streamlog.storage.identity.NodeIdentity)."""
+    """The identity of this node's data directory (streamlog.storage.identity.NodeIdentity)."""
 
     @property
     def node_id(self) -> NodeId: ...
@@ -67,38 +70,38 @@ class Identity(Protocol):
 
     @property
     def cluster_id(self) -> int:
-        """0: the directory belongs to no cluster yet."""
+        """The cluster id, or 0 if the directory belongs to no cluster yet."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class NodeAnswer:
-    """What a node answered to DescribeNode."""
+    """A node's response to DescribeNode."""
 
     address: str
-    """Where it was asked."""
+    """The address that was called."""
     node_id: NodeId
     directory_id: DirectoryId
     boot_id: int
     bootstrap_record: BootstrapRecord | None
-    """None: its directory is blank."""
+    """The responding node's bootstrap record, or None if its directory is blank."""
     controllers: str = ""
-    """Its list of them, as `controllers_text`."""
+    """The responding node's configured controllers, formatted by `controllers_text`."""
     heard_boot_id: int = 0
-    """Of the process that it hears under the asking node's id; 0: of none."""
+    """The boot id of the live process that it sees under the asking node's id, or 0 for none."""
     heard_lsn: int = 0
-    """How far it ever heard that the asking node's journal was durable."""
+    """The highest LSN up to which it has ever seen the asking node's journal reported durable."""
     asker_removed: bool = False
-    """The asking node was removed from its cluster."""
+    """Whether the asking node was removed from the responding node's cluster."""
 
     @property
     def cluster_id(self) -> int:
-        """0 while its directory is blank."""
+        """The responding node's cluster id, or 0 while its directory is blank."""
         return 0 if self.bootstrap_record is None else self.bootstrap_record.cluster_id
 
 
 def controllers_text(config: NodeConfig) -> str:
-    """The list of controllers as nodes compare it."""
+    """Format the configured controllers in the form in which nodes compare them."""
     return NODE_SETTINGS["controllers"].format(config.controllers)
 
 
@@ -106,8 +109,11 @@ def controllers_text(config: NodeConfig) -> str:
 
 
 def check_local_state(identity: Identity, recorded: BootstrapRecord | None) -> None:
-    """`cluster.state` says which replicas were made here: without it what is gone would be made anew,
-    blank. Raises StorageFailed when a member's file is missing or another cluster's."""
+    """Raise StorageFailed if a member's `cluster.state` is missing or belongs to another cluster.
+
+    The file says which replicas were created here. Without it, missing replicas would be recreated
+    blank.
+    """
     cluster_id = identity.cluster_id
     if cluster_id == 0 or (recorded is not None and recorded.cluster_id == cluster_id):
         return
@@ -120,14 +126,17 @@ def check_local_state(identity: Identity, recorded: BootstrapRecord | None) -> N
 
 
 def concerns(identity: Identity, answer: NodeAnswer) -> bool:
-    """The answer is about this node; one of another cluster means another node by the same id."""
+    """Return whether the answer is about this node, and not its namesake in another cluster."""
     return 0 in {identity.cluster_id, answer.cluster_id} or identity.cluster_id == answer.cluster_id
 
 
 def duplicate_refusal(
     identity: Identity, boot_id: int, answers: Sequence[NodeAnswer]
 ) -> StreamlogError | None:
-    """Two processes with one identity would vote twice. `boot_id`: of this process."""
+    """Return IDENTITY_IN_USE if another process has this identity, because both would vote.
+
+    `boot_id` is this process's.
+    """
 
     def has_duplicate(answer: NodeAnswer) -> bool:
         if (answer.node_id, answer.directory_id) == (identity.node_id, identity.directory_id):
@@ -153,8 +162,10 @@ def check_listed_controllers(
     remembered: Sequence[NodeId],
     answers: Sequence[NodeAnswer],
 ) -> None:
-    """`remembered`: the controllers that the node's own log of the metadata names. Raises
-    CLUSTER_MISMATCH."""
+    """Raise CLUSTER_MISMATCH if too many configured controllers belong to another cluster.
+
+    `remembered` holds the controllers that this node's own metadata log names.
+    """
     records = [answer.bootstrap_record for answer in answers if answer.bootstrap_record is not None]
     others = [record for record in records if record != own]
     same = len(records) - len(others) + config.is_controller
@@ -171,8 +182,11 @@ def check_listed_controllers(
 
 
 def check_blank(config: NodeConfig) -> None:
-    """With the list of another node, or by an accidental `new.cluster`, a blank node would bootstrap
-    a second cluster. Raises INVALID_CONFIG."""
+    """Raise INVALID_CONFIG if a blank node's configuration could form a cluster by accident.
+
+    This catches a sole controller without `new.cluster`, and a list that was meant for another
+    node.
+    """
     if len(config.controllers) == 1 and config.is_controller and not config.bootstrap:
         raise StreamlogError(
             Reason.INVALID_CONFIG,
@@ -191,8 +205,10 @@ def check_blank(config: NodeConfig) -> None:
 
 
 def answered_record(answers: Sequence[NodeAnswer]) -> BootstrapRecord | None:
-    """The bootstrap record of the controllers; None: all are blank. Raises CLUSTER_MISMATCH when
-    they have different ones."""
+    """Return the controllers' bootstrap record, or None if all are blank.
+
+    Raises CLUSTER_MISMATCH if their records differ.
+    """
     first: tuple[NodeId, BootstrapRecord] | None = None
     for answer in answers:
         record = answer.bootstrap_record
@@ -211,8 +227,10 @@ def answered_record(answers: Sequence[NodeAnswer]) -> BootstrapRecord | None:
 
 
 def own_voter(record: BootstrapRecord, identity: Identity) -> Replica | None:
-    """This node's replica of the metadata, if it is an initial member. Raises NODE_ID_TAKEN when
-    another directory is."""
+    """Return this node's metadata replica if it is an initial member, or else None.
+
+    Raises NODE_ID_TAKEN if the initial member with this node id has another directory.
+    """
     own = next((r for r in record.membership.voters if r.node_id == identity.node_id), None)
     if own is not None and own.directory_id != identity.directory_id:
         raise StreamlogError(
@@ -227,13 +245,13 @@ def own_voter(record: BootstrapRecord, identity: Identity) -> Replica | None:
 
 
 def other_lists(config: NodeConfig, answers: Sequence[NodeAnswer]) -> Sequence[NodeAnswer]:
-    """Of those nodes that list other controllers than this one."""
+    """Return the answers of the nodes whose list of controllers differs from this node's."""
     listed = controllers_text(config)
     return [answer for answer in answers if answer.controllers != listed]
 
 
 def may_bootstrap(config: NodeConfig, answers: Sequence[NodeAnswer]) -> bool:
-    """`answers`: of the other controllers, all of them blank."""
+    """Return whether this node may bootstrap. `answers` are the other controllers', all blank."""
     is_first = config.bootstrap and config.node_id == config.controllers[0][0]
     all_answer = len(answers) == len(config.controllers) - 1
     return is_first and all_answer and not other_lists(config, answers)
@@ -242,7 +260,7 @@ def may_bootstrap(config: NodeConfig, answers: Sequence[NodeAnswer]) -> bool:
 def new_record(
     cluster_id: int, config: NodeConfig, identity: Identity, answers: Sequence[NodeAnswer]
 ) -> BootstrapRecord:
-    """Of a cluster whose voters are the listed controllers, each with its directory."""
+    """Return the bootstrap record of a new cluster whose voters are the listed controllers."""
     directories = {answer.node_id: answer.directory_id for answer in answers}
     directories[identity.node_id] = identity.directory_id
     voters = tuple(
@@ -256,8 +274,7 @@ def new_record(
 
 
 def check_caller(caller_cluster_id: int, cluster_id: int) -> None:
-    """The leader of the metadata takes commands of its own cluster, and of nodes that have none.
-    Raises CLUSTER_MISMATCH."""
+    """Raise CLUSTER_MISMATCH unless the caller belongs to this cluster, or to none yet."""
     if caller_cluster_id not in {0, cluster_id}:
         raise StreamlogError(
             Reason.CLUSTER_MISMATCH,
@@ -268,8 +285,10 @@ def check_caller(caller_cluster_id: int, cluster_id: int) -> None:
 
 
 def check_heard_process(node_id: NodeId, boot_id: int, heard_boot_id: int) -> None:
-    """A process registers while the leader of the metadata hears `heard_boot_id` (0: none) under the
-    same identity. Raises IDENTITY_IN_USE."""
+    """Raise IDENTITY_IN_USE if the metadata leader sees another process of a registering node.
+
+    `heard_boot_id` identifies the process that the leader sees, and is 0 if there is none.
+    """
     if heard_boot_id not in {0, boot_id}:
         raise StreamlogError(
             Reason.IDENTITY_IN_USE,
@@ -285,7 +304,7 @@ def check_heard_process(node_id: NodeId, boot_id: int, heard_boot_id: int) -> No
 def overtaken_refusal(
     identity: Identity, boot_id: int, registered: Node | None
 ) -> StreamlogError | None:
-    """Another start of the directory is `registered` under the node's id."""
+    """Return IDENTITY_IN_USE if another start of the directory is registered under this node id."""
     if registered is None or registered.boot_id == boot_id:
         return None
     return StreamlogError(
@@ -298,8 +317,12 @@ def overtaken_refusal(
 
 
 def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone: bool) -> None:
-    """`alone`: this node is the only one that registered in its cluster, and `answer` is a listed
-    controller's. Raises CLUSTER_MISMATCH, NODE_ID_TAKEN."""
+    """Raise NODE_ID_TAKEN if this node was removed, or CLUSTER_MISMATCH if it formed a cluster
+    apart.
+
+    `alone` means that no other node has registered in this node's cluster, and that `answer` comes
+    from a listed controller.
+    """
     if answer.cluster_id == cluster_id:
         if answer.asker_removed:
             raise StreamlogError(
@@ -325,7 +348,7 @@ def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone
 
 
 def claim_refusal(claim: MembershipClaim, node_id: NodeId, cluster_id: int) -> StreamlogError:
-    """`cluster_id`: of this node; 0 while its directory is blank."""
+    """Return the error for a membership claim. `cluster_id` is this node's, or 0 if it is blank."""
     member = (
         f"node {node_id} is a member of cluster {claim.cluster_id:032x}, as node {claim.node_id} of"
         " it tells"

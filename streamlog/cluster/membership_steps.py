@@ -1,15 +1,16 @@
-"""Brings a group that this node leads to the members it shall have, one safe step at a time.
+"""Changes a Raft group that this node leads to its desired members, one safe step at a time.
 
-1. Replicas that are missing come in as learners, which costs the group nothing.
-2. When those who shall vote have what the log had a second ago (`RecentEnds`), the voters change, by
-   joint consensus. A count of offsets would not do: a blank replica of a short log of large records
-   would vote at once, the group would wait for it, and it would be copied to as fast as it goes.
-3. A leader that shall not vote hands over first, so that nobody waits for an election: to a voter
-   that stays, or, when none does, to a new one, after a change that keeps both.
+1. Missing replicas join as learners, which does not affect the group's quorum.
+2. When the future voters have everything that the log had about a second ago (`RecentEnds`), the
+voters change by joint consensus. A limit on the lag in offsets alone would not be enough. A blank
+replica of a short log of large records would vote at once, the group would wait for it, and it
+would be copied to at an unlimited rate.
+3. A leader that is not a desired voter hands over first, so that nobody waits for an election. It
+hands over to a voter that stays. If none stays, it hands over to a new voter, after a change that
+includes both.
 
-Each step is chosen from what the group is and what it shall be, so whoever leads can go on from
-wherever another stopped. The steps carry the version of the members that are
-wanted (`Membership.version`).
+Each step is derived from the actual and the desired members, so any leader can continue where
+another stopped. Every step carries the version of the desired members (`Membership.version`).
 """
 
 from __future__ import annotations
@@ -26,52 +27,50 @@ from replication.group import ReplicatedGroup
 from replication.types import Membership, NodeId, Offset, Replica, ReplicaId
 
 LAG_MAX: Final = 20_000
-"""Offsets that a replica may lack to be voter or leader; a few batches in flight are less."""
+"""The largest lag in offsets for becoming a voter or leader. It exceeds a few batches in flight."""
 STEP_TIMEOUT_MS: Final = 10_000
 ROUNDS_REMEMBERED: Final = 5
-"""Of some 200 ms each: a replica that is no further behind than this follows as fast as the log
-grows, and what it lacks is a few batches in flight, and slow disks."""
+"""How many rounds of about 200 ms a new voter may lag. Such a replica keeps up with the log, and
+lags only because of batches in flight and slow disks.
+"""
 
 _log = logging.getLogger(__name__)
 
 
 class RecentEnds:
-    """Where a leader's log ended in its last rounds.
-
-    Invariant: at most ROUNDS_REMEMBERED ends.
-    """
+    """The end offsets of a leader's log in its last ROUNDS_REMEMBERED rounds."""
 
     def __init__(self) -> None:
         self._ends: deque[Offset] = deque(maxlen=ROUNDS_REMEMBERED)
 
     def note(self, end: Offset) -> Offset:
-        """Another round; returns what a new replica must have to vote: the oldest end known."""
+        """Record this round's end. Return the oldest one, which a new replica must reach to vote."""
         self._ends.append(end)
         return self._ends[0]
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """Change the members to these."""
+    """The step that changes the membership to `to`."""
 
     to: Membership
 
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Let one of these lead."""
+    """The step that transfers leadership to one of the replicas in `to`."""
 
     to: tuple[Replica, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """For replicas to catch up, or a change to end."""
+    """The step that waits for replicas to catch up, or for a change to finish."""
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The members are as they shall be."""
+    """No step is needed, because the group has its desired members."""
 
 
 Step = Change | HandOver | Wait | Done
@@ -80,13 +79,13 @@ Step = Change | HandOver | Wait | Done
 def next_step(
     present: Membership, target: Membership, own: ReplicaId, ready: Callable[[Replica], bool]
 ) -> Step:
-    """What comes next.
+    """Choose the next step towards `target`.
 
     Args:
-        present: in force.
-        target: wanted; not joint.
-        own: this node's replica, which leads.
-        ready: whether a replica lives and has nearly everything.
+        present: the membership in force.
+        target: the desired membership, which must not be joint.
+        own: this node's replica, which is the leader.
+        ready: returns whether a replica is alive and nearly caught up.
     """
     if present.joint:
         return Wait()
@@ -125,11 +124,10 @@ async def take_step(
     *,
     may_begin: bool = True,
 ) -> bool:
-    """Take the next step towards `target`; True when it is reached and committed.
+    """Take the next step towards `target`. Return True once it is reached and committed.
 
-    `ends`: the same in each round of a leader. `may_begin`: replicas may be added, which makes them
-    copy the log.
-    Raises ReplicationError when the step was not taken: try again.
+    A leader must pass the same `ends` in each round. `may_begin` allows adding replicas, which then
+    copy the log. Raises ReplicationError if the step was not taken, and the caller should retry.
     """
     if not group.established:
         return False
@@ -166,7 +164,7 @@ async def take_step(
 
 
 async def transfer_leadership(group: ReplicatedGroup, targets: Sequence[NodeId]) -> bool:
-    """Try the targets in turn; whether this node leads the group no more."""
+    """Try each target in turn, and return whether this node no longer leads the group."""
     for target in targets:
         if not group.established:
             return True

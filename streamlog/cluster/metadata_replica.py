@@ -1,15 +1,16 @@
-"""This node's replica of the metadata (group 0): made once in the life of a directory, and replaced by
-one of another id when it may have forgotten its votes.
+"""Creates this node's replica of the metadata (Raft group 0), and replaces it if it is lost.
 
-That is so when part of the journal could not be read back, or the whole directory is an old copy: a vote
-may be missing, so the replica takes part no more under its id. The node registers again and says so; the
-answer is committed by a majority without it, and names the id of the replica that shall take its
-place, which follows first, and votes when it has the log (`group_members`). Only then the lost one
-is removed.
+The replica is created once in the life of a data directory. It is lost if part of the journal was
+unreadable, or if the whole directory is an old copy. A vote may then be missing, so the replica no
+longer participates under its id.
 
-Where no such majority is, nothing is removed: the node waits, and says what an operator can do. It
-goes on when the metadata was forced on with what is left here (`streamlog cluster force-recover`),
-or with what another node has.
+The node registers again and reports the loss. A majority without the lost replica commits that
+registration, which assigns the id of a new replica. Only then is the lost replica removed. The new
+one starts as a learner, and votes once it has the log (`group_members`).
+
+Without such a majority nothing is removed. The node waits and reports what an operator can do. It
+continues after a forced recovery of the metadata (`streamlog cluster force-recover`), from what is
+left either on this node or on another.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ _log = logging.getLogger(__name__)
 
 
 class MetadataReplica:
-    """Of one node, at its start."""
+    """Opens, creates or replaces this node's replica of the metadata at startup."""
 
     def __init__(
         self,
@@ -53,13 +54,16 @@ class MetadataReplica:
         registration: Callable[[int], RegisterNode],
         problems: NodeProblems,
     ) -> None:
-        """`registration`: the command that registers this node in a cluster."""
+        """`registration` builds the command that registers this node, given a cluster id."""
         self._identity, self._local, self._host = identity, local, host
         self._forwarding, self._registration = forwarding, registration
         self._problems = problems
 
     async def open(self, bootstrap_record: BootstrapRecord) -> ReplicatedGroup:
-        """The replica, made if it never was. Raises StreamlogError, StorageFailed, OSError."""
+        """Return the replica, and create or replace it first if necessary.
+
+        Raises StreamlogError, StorageFailed or OSError.
+        """
         group = self._host.groups.get(METADATA_GROUP)
         local = self._local.state
         if group is None and local.metadata_group_created:
@@ -100,16 +104,17 @@ class MetadataReplica:
     async def _renewed(
         self, group: ReplicatedGroup | None, bootstrap_record: BootstrapRecord
     ) -> ReplicatedGroup | None:
-        """The replica when it is not lost any more; None when it is removed, and the one that
-        `LocalState.metadata_replica_id` names is to be made. Takes as long as it takes.
+        """Wait, without a timeout, until the lost replica is recovered or has a replacement.
 
-        `group`: the lost replica; None when nothing here tells any more whether there was one.
+        `group` is the lost replica, or None if it is unknown whether one existed. Return it if it
+        is no longer lost. Return None if it was removed, and the caller must then create the
+        replica that `LocalState.metadata_replica_id` names.
 
-        Raises StreamlogError when the node must not go on, OSError.
+        Raises StreamlogError if the node must stop, or OSError.
         """
         own = lost = None if group is None else group.creation.local_replica_id
         if group is None or self._local.state.metadata_group_created:
-            # May be another than `own`, which it took the place of: a damaged journal forgot that.
+            # This may be a successor of `own` whose creation a damaged journal forgot.
             lost = self._local.state.metadata_replica_id or own
         assert lost is not None
         _log.error(
@@ -139,7 +144,7 @@ class MetadataReplica:
             if executed.node is None or executed.node.metadata_replica_id == lost:
                 await self._postpone("the metadata's leader is of a version that knows no renewal")
                 continue
-            # One save: who reads the file knows that the group is to be made, or made again.
+            # Save both at once, so that a restart knows that the group must be created again.
             await self._local.save(
                 metadata_replica_id=executed.node.metadata_replica_id,
                 metadata_group_created=False,

@@ -1,8 +1,9 @@
-"""Changes of the metadata that are asked for on this node: by clients, by operators, by its groups.
+"""Offers the metadata changes that clients, operators and coordinators request on this node.
 
-Every call returns when the change is committed and this node's view shows it. What follows from it
-(replicas, copies, hand-overs) is carried out by `local_replicas`, `group_members`, `drain` and
-`leadership`, and can be watched in the view. All calls may be repeated.
+Every change returns when it is committed and this node's view shows it (see `wait_until_applied`).
+Its consequences, such as new replicas, copies and leadership transfers, are carried out by
+`local_replicas`, `group_members`, `drain` and `leadership`, and can be observed in the view. All
+calls are safe to repeat.
 """
 
 from __future__ import annotations
@@ -45,15 +46,15 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 PRODUCER_IDS: Final = 1_000
-"""The node takes so many at a time from the metadata."""
+"""The number of producer ids that a node takes from the metadata at a time."""
 VIEW_WAIT_MS: Final = 5_000
-"""Longest that a change waits for this node's own view to show it."""
+"""The longest that a change waits to appear in this node's own view."""
 
 _log = logging.getLogger(__name__)
 
 
 class Operations:
-    """Of one node."""
+    """Builds metadata commands, forwards them to the leader, and waits for their results."""
 
     def __init__(
         self,
@@ -75,9 +76,9 @@ class Operations:
 
     @property
     def default_replication_factor(self) -> int:
-        """Of a topic that names none."""
-        # Controllers count although one may not have registered yet: the first topic of a young
-        # cluster must not get fewer replicas than it will have nodes.
+        """The replication factor for a topic that is created without one."""
+        # Count controllers that have not registered yet too. Otherwise the first topic of a new
+        # cluster could get fewer replicas than the cluster will have nodes.
         nodes = len(self._view.other_nodes()) + 1
         return min(self._settings.now.default_replication_factor, nodes)
 
@@ -93,13 +94,11 @@ class Operations:
         timeout_ms: float | None = None,
         user: str = "",
     ) -> Topic:
-        """Create a topic; committed when it returns. Zeros stand for the node's defaults.
+        """Create a topic, which is committed on return. A count of 0 selects the node's default.
 
-        The topic and its partitions count against the share of `user`.
-
-        Raises StreamlogError: INVALID_TOPIC_NAME, INVALID_PARTITION_COUNT,
-        INVALID_REPLICATION_FACTOR, INVALID_CONFIG, TOPIC_EXISTS, METADATA_UNAVAILABLE,
-        METADATA_OUTCOME_UNKNOWN.
+        The topic and its partitions count against the share of `user`. Raises StreamlogError:
+        INVALID_TOPIC_NAME, INVALID_PARTITION_COUNT, INVALID_REPLICATION_FACTOR, INVALID_CONFIG,
+        TOPIC_EXISTS, METADATA_UNAVAILABLE, METADATA_OUTCOME_UNKNOWN.
         """
         check_topic_name(name)
         if assigned:
@@ -125,7 +124,7 @@ class Operations:
         validate_only: bool = False,
         timeout_ms: float | None = None,
     ) -> Topic:
-        """Change a topic's settings. Raises StreamlogError as create_topic, and UNKNOWN_TOPIC."""
+        """Change a topic's settings. Raises the errors of `create_topic`, and UNKNOWN_TOPIC."""
         check_topic_name(name)
         command = AlterTopic(
             name, dict(overrides or {}), tuple(unset), validate_only, self._request_id()
@@ -142,7 +141,7 @@ class Operations:
         timeout_ms: float | None = None,
         user: str = "",
     ) -> Topic:
-        """Give a topic `partition_count` partitions in all. Raises as alter_topic.
+        """Grow a topic to `partition_count` partitions. Raises the errors of `alter_topic`.
 
         The new partitions count against the share of `user`.
         """
@@ -157,14 +156,17 @@ class Operations:
     async def delete_topic(
         self, name: str, *, topic_id: int = 0, timeout_ms: float | None = None
     ) -> None:
-        """Delete a topic; committed when it returns, the files follow. Raises as alter_topic."""
+        """Delete a topic. The deletion is committed on return, and the files are removed later.
+
+        Raises the errors of `alter_topic`.
+        """
         check_topic_name(name)
         if topic_id:
             self._check_version("deleting a topic by its id")
         await self._change(DeleteTopic(name, self._request_id(), topic_id), timeout_ms)
 
     async def wait_for_topic(self, name: str, timeout_ms: float) -> Topic:
-        """The topic, as soon as this node knows it. Raises UNKNOWN_TOPIC when the time is up."""
+        """Return the topic as soon as this node knows it. Raises UNKNOWN_TOPIC on timeout."""
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 while (topic := self._view.topic(name)) is None:
@@ -176,8 +178,10 @@ class Operations:
             ) from None
 
     async def allocate_producer_id(self, *, timeout_ms: float | None = None) -> int:
-        """A producer id that nobody else has or had; those that a restart left unused are lost.
-        Raises StreamlogError (METADATA_UNAVAILABLE)."""
+        """Return a producer id that was never used. Raises StreamlogError(METADATA_UNAVAILABLE).
+
+        The unused ids of the node's current block are lost at a restart.
+        """
         async with self._producer_ids_lock:
             if self._next_producer_id == self._producer_ids_end:
                 # Asking twice at worst wastes a block.
@@ -201,8 +205,11 @@ class Operations:
         force: bool = False,
         validate_only: bool = False,
     ) -> None:
-        """Take a node out of service, or back. Raises StreamlogError: UNKNOWN_NODE,
-        MAJORITY_AT_RISK, INVALID_REQUEST, INVALID_REPLICATION_FACTOR, METADATA_*."""
+        """Take a node out of service or back into service.
+
+        Raises StreamlogError: UNKNOWN_NODE, MAJORITY_AT_RISK, INVALID_REQUEST,
+        INVALID_REPLICATION_FACTOR, METADATA_*.
+        """
         await self._change(
             SetNodeCondition(
                 node_id,
@@ -215,29 +222,35 @@ class Operations:
         )
 
     async def remove_node(self, node_id: NodeId, *, validate_only: bool = False) -> None:
-        """Forget a node for good. Raises StreamlogError: UNKNOWN_NODE, NODE_IN_USE, METADATA_*."""
+        """Remove a node permanently. Raises StreamlogError: UNKNOWN_NODE, NODE_IN_USE, METADATA_*."""
         await self._change(RemoveNode(node_id, validate_only, self._request_id()))
 
     async def set_controllers(
         self, node_ids: Sequence[NodeId], *, validate_only: bool = False
     ) -> None:
-        """Let these nodes vote on the metadata. Raises StreamlogError: UNKNOWN_NODE,
-        MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*."""
+        """Make these nodes the desired voters of the metadata.
+
+        Raises StreamlogError: UNKNOWN_NODE, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*.
+        """
         await self._change(
             SetControllers(tuple(node_ids), validate_only, request_id=self._request_id())
         )
 
     async def raise_cluster_version(self, version: int, *, validate_only: bool = False) -> int:
-        """Let nodes use what all of them know; `version` 0: the newest. Answers with the version.
-        Raises StreamlogError: INVALID_REQUEST, METADATA_*."""
+        """Raise the cluster version and return it. 0 selects the newest that all nodes support.
+
+        Raises StreamlogError: INVALID_REQUEST, METADATA_*.
+        """
         command = RaiseClusterVersion(version, validate_only, self._request_id())
         return (await self._change(command)).cluster_version
 
     async def move_partitions(
         self, wanted: Sequence[Assignment], *, force: bool = False, validate_only: bool = False
     ) -> None:
-        """Let partitions live on these nodes: all of them, or none. Raises StreamlogError:
-        UNKNOWN_*, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*."""
+        """Set the desired placement of these partitions, either all of them or none.
+
+        Raises StreamlogError: UNKNOWN_*, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*.
+        """
         await self._change(
             ReassignPartitions(tuple(wanted), force, validate_only, request_id=self._request_id())
         )
@@ -245,9 +258,11 @@ class Operations:
     async def set_replication_factor(
         self, topic: str, replication_factor: int, *, validate_only: bool = False
     ) -> Topic:
-        """Give all partitions of a topic so many replicas; answers with what is wanted then.
+        """Set a topic's replication factor, and return the topic with its desired placement.
+
         Raises StreamlogError: UNKNOWN_TOPIC, INVALID_REPLICATION_FACTOR, MAJORITY_AT_RISK,
-        METADATA_*."""
+        METADATA_*.
+        """
         return await self._change_topic(
             SetReplicationFactor(
                 topic, replication_factor, validate_only, request_id=self._request_id()
@@ -255,7 +270,7 @@ class Operations:
         )
 
     def plan_balance(self, count: int) -> tuple[Assignment, ...]:
-        """At most `count` moves that make the spread more even, as this node sees it."""
+        """Plan at most `count` moves that improve the balance, based on this node's view."""
         state = self._view.state
         if state is None:
             return ()
@@ -265,8 +280,11 @@ class Operations:
     # Access.
 
     async def alter_access(self, command: AlterAccess) -> tuple[AccessChanged, Offset]:
-        """What changed, and the offset of the metadata from which on it holds. Raises StreamlogError:
-        UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION, INVALID_REQUEST, METADATA_*."""
+        """Change access entries. Return the change and the metadata offset from which it holds.
+
+        Raises StreamlogError: UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION,
+        INVALID_REQUEST, METADATA_*.
+        """
         if command.merge_credentials:
             self._check_version("changing single credentials")
         key = self._random.getrandbits(256).to_bytes(32)
@@ -277,7 +295,11 @@ class Operations:
         return executed.access_changed, executed.metadata_offset
 
     def _check_version(self, what: str) -> None:
-        """Here, because a metadata leader of an older release would overlook the field."""
+        """Raise UNSUPPORTED_VERSION unless the cluster version allows the feature.
+
+        The check is made here, because a metadata leader of an older release would ignore the
+        field.
+        """
         if self._view.state is None or self._view.state.cluster_version < KAFKA:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
@@ -286,7 +308,7 @@ class Operations:
             )
 
     def _request_id(self) -> int:
-        """Makes the repetition of a change harmless, and so an answer that got lost."""
+        """Return a random request id, which makes a retry after a lost response safe."""
         return self._random.getrandbits(64) or 1
 
     async def _change_topic(self, command: Command, timeout_ms: float | None = None) -> Topic:
@@ -307,8 +329,11 @@ class Operations:
         return executed
 
     async def wait_until_applied(self, offset: Offset) -> None:
-        """Whoever changed something shall see it here; but the change is made even if that takes
-        long, so the wait is bounded and its end no error."""
+        """Wait for this node's view to reach `offset`, so that callers see their own changes.
+
+        The change is committed however long this takes, so the wait is bounded and a timeout is
+        only logged.
+        """
         try:
             async with asyncio.timeout(VIEW_WAIT_MS / 1_000):
                 await self._view.until_applied(offset)

@@ -1,8 +1,9 @@
-"""What is wrong with this node at the moment, in one place for whoever looks.
+"""Collects the current problems of this node in one place.
 
-A part that finds something wrong which lasts, and which the node lives with, says so here, and says
-when it is over. From here it reaches the log, readiness, the metrics and `streamlog cluster status`.
-What ends the node does not belong here, nor what is damaged on its disk (`storage.damage`).
+A component that finds a lasting problem, with which the node keeps running, reports it here and
+clears it when it is over. From here it reaches the log, readiness, the metrics and `streamlog
+cluster status`. Errors that stop the node do not belong here, and neither does damage on its disk
+(`storage.damage`).
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class Problem(StrEnum):
-    """Names are stable: alerts match them."""
+    """The kinds of problem. Their names are stable, because alerts match them."""
 
     CONTROLLERS_UNREACHABLE = "controllers_unreachable"
     PEER_PORT_UNREACHABLE = "peer_port_unreachable"
@@ -31,34 +32,34 @@ class Problem(StrEnum):
 
 
 class NodeProblems:
-    """Of one node, from its start to its stop."""
+    """Holds the current problems of one node, and logs when each begins and ends."""
 
     def __init__(self) -> None:
         self._open: dict[str, str] = {}
         self.security: Callable[[], NodeSecurity] | None = None
-        """Set by whoever has the certificates. Operators are warned of an open node and of a
-        certificate that expires soon, but neither makes it unready."""
+        """Set by the owner of the certificates. Operators are warned of an unsecured node and of a
+        certificate that expires soon, but neither makes the node unready.
+        """
 
     @property
     def open(self) -> Mapping[str, str]:
-        """Those that last by name, oldest first, each with a sentence on what it means and what to
-        do."""
+        """The current problems by name, oldest first, each with its meaning and what to do."""
         return self._open
 
     def found(self, problem: Problem, detail: str) -> None:
-        """It is so, from now on or still."""
+        """Record a problem, or update the detail of one that is already recorded."""
         if problem not in self._open:
             _LOG.error("problem_found", extra={"problem": problem.value, "note": detail})
         self._open[problem] = detail
 
     def over(self, problem: Problem) -> None:
-        """It is not so, any more or at all."""
+        """Clear a problem if it is recorded."""
         if self._open.pop(problem, None) is not None:
             _LOG.info("problem_over", extra={"problem": problem.value})
 
 
 def report_clock(problems: NodeProblems, clock: ClusterClock) -> None:
-    """What is wrong with the node's clock, once the clocks were compared."""
+    """Record or clear the clock problems, after the nodes' clocks were compared."""
     if clock.state is ClockState.WRONG:
         problems.found(Problem.CLOCK_WRONG, _wrong(clock))
     else:

@@ -1,7 +1,7 @@
-"""Registers this start of the node with the leader of the metadata, and sees that it stays the newest.
+"""Registers this start of the node with the metadata leader, and checks that it stays the newest.
 
-A node registers at each start: with its address, its rack, and the id of its process. When a later start of
-the same directory, or of a copy, registers, this one must stop (`membership_rules`).
+A node registers its address, its rack and its boot id at every start. If a later start of the same
+directory, or of a copy, registers, this process must stop (`membership_rules`).
 """
 
 from __future__ import annotations
@@ -25,7 +25,9 @@ from streamlog.model.settings.live import LiveSettings
 TIMEOUT_MS: Final = 5_000
 PAUSE_MS: Final = 200
 DUPLICATE_REFUSALS_MAX: Final = 50
-"""Refusals because of another process of this identity, which may be dead and still heard."""
+"""How many IDENTITY_IN_USE refusals are retried. The other process may be dead but still seem
+alive.
+"""
 
 REFUSALS: Final = frozenset(
     {
@@ -36,13 +38,13 @@ REFUSALS: Final = frozenset(
         Reason.UNSUPPORTED_VERSION,
     }
 )
-"""Answers to a registration after which the node must not go on."""
+"""The refusals of a registration after which the node must stop."""
 
 _log = logging.getLogger(__name__)
 
 
 class Registration:
-    """Of one start of a node."""
+    """Registers one start of a node and watches that registration."""
 
     def __init__(
         self,
@@ -59,12 +61,14 @@ class Registration:
         self._view, self._forwarding = view, forwarding
         self._clock, self._problems = clock, problems
         self.caught_up = asyncio.Event()
-        """The view has the registration of this start: what it lacks is not there. Earlier it may show
-        the cluster as it was when this node was its only one."""
+        """Set when the view contains this start's registration. Whatever the view then lacks does
+        not exist. Before that, it may show the cluster as it was when this node was its only
+        member.
+        """
 
     @property
     def is_applied(self) -> bool:
-        """The metadata that is applied here names this start of the node."""
+        """Whether the applied metadata contains the registration of this start of the node."""
         return self._node is not None and self._node.boot_id == self._boot_id
 
     @property
@@ -73,18 +77,18 @@ class Registration:
 
     @property
     def _lacks_listeners(self) -> bool:
-        """It registered when the cluster's version did not allow them, and does now."""
+        """Whether the listeners are not registered yet, although the cluster version now allows it."""
         state, node = self._view.state, self._node
         allowed = state is not None and state.cluster_version >= LISTENERS
         return allowed and node is not None and node.listeners != self._listeners
 
     @property
     def _node(self) -> Node | None:
-        """As it is registered."""
+        """This node as the metadata has it."""
         return self._view.node(self._identity.node_id)
 
     def command(self, cluster_id: int) -> RegisterNode:
-        """The registration as it is sent now."""
+        """Build the command that registers this node now."""
         return RegisterNode(
             cluster_id,
             self._identity.node_id,
@@ -98,7 +102,7 @@ class Registration:
         )
 
     async def register(self, cluster_id: int) -> Executed:
-        """Register, as long as it takes. Raises StreamlogError when it is refused."""
+        """Register, retrying without a timeout. Raises StreamlogError if the node is refused."""
         duplicates, since_ms = 0, self._clock.monotonic_ms()
         while True:
             try:
@@ -115,8 +119,10 @@ class Registration:
             await asyncio.sleep(PAUSE_MS / 1_000)
 
     async def keep(self, cluster_id: int, registered: Executed | None) -> None:
-        """Register, unless `registered` says that it is done, and watch that no later start does.
-        Raises StreamlogError when the node must stop."""
+        """Register, unless `registered` holds an earlier result, and then watch for a later start.
+
+        Raises StreamlogError if the node must stop.
+        """
         while True:
             executed = registered or await self.register(cluster_id)
             registered = None
@@ -131,7 +137,7 @@ class Registration:
             own, other = executed.node, self._node
             if own is None or other is None or own.registered_at_ms <= other.registered_at_ms:
                 raise refusal
-            # An earlier start asked, and was carried out only now: this one counts.
+            # An earlier start's registration was committed late, so register this one again.
 
     def _unreachable(self, error: StreamlogError) -> str:
         return (

@@ -1,10 +1,13 @@
-"""What this node's own log of the metadata says of other nodes before anything is applied.
+"""Reads what this node's metadata log says about other nodes, before anything is applied.
 
-After a restart of all nodes the voters of group 0 must find each other to elect a leader, and only a
-leader tells what is committed. The configuration names the nodes that the cluster began with, and may
-be out of date: controllers come and go by command. So the log is believed for two purposes, committed
-or not: where nodes are (an address is a hint, and whoever answers there proves who it is), and which
-controllers a node may compare the configured ones with.
+After a restart of all nodes, the voters of group 0 must find each other to elect a leader, and only
+a leader can say what is committed. The configuration names the nodes that the cluster began with.
+It may be stale, because commands can change the controllers.
+
+The log is therefore trusted for two purposes, whether or not it is committed:
+- It supplies node addresses. An address is only a hint, and the node that answers must prove its
+  identity.
+- It supplies the controllers with which a node compares the configured ones.
 """
 
 from __future__ import annotations
@@ -23,8 +26,11 @@ CHUNK_BYTES: Final = 1 << 20
 
 
 def remembered_controllers(host: GroupHost) -> tuple[NodeId, ...]:
-    """Nodes that vote in the newest configuration of the metadata that is on this disk, or did in
-    the one before it while the two are joint, ascending; empty: there is no log of it here."""
+    """Return the voters of the newest metadata configuration on this disk, in ascending order.
+
+    A joint configuration includes its old voters. The result is empty if this node has no metadata
+    log.
+    """
     group = host.groups.get(METADATA_GROUP)
     if group is None:
         return ()
@@ -34,33 +40,35 @@ def remembered_controllers(host: GroupHost) -> tuple[NodeId, ...]:
 
 @dataclass(frozen=True, slots=True)
 class RememberedAddress:
-    """Of a node that registered."""
+    """A node's address, taken from a registration in the log that may not be applied yet."""
 
     address: str
     known_at: Offset
-    """Once the metadata is applied so far, it says the same or something newer."""
+    """The offset from which the applied metadata has this address or a newer one."""
 
 
 async def addresses_in_log(
     log: ReplicaLog, codec: EntryCodec, begin: Offset
 ) -> dict[NodeId, RememberedAddress]:
-    """The newest address of each node that registers in [begin, end of the log); of a log that is
-    damaged, those before the damage."""
+    """Return the newest address of each node that registered from offset `begin` on.
+
+    A damaged log is read only up to the damage.
+    """
     found: dict[NodeId, RememberedAddress] = {}
-    at = max(begin, log.start.end)  # without its snapshot the state begins below the log
+    at = max(begin, log.start.end)  # without a snapshot, `begin` may be below the start
     while not log.needs_install and at < log.end.end:
         try:
             frames = await log.read(at, log.end.end, CHUNK_BYTES)
             entries, _ = codec.split(log.creation, frames)
         except (LogCorrupt, OffsetOutOfRange):
-            break  # repaired by its owner, who has heard of it; or a copy took the log's place
+            break  # The damage is already reported for repair, or an install replaced the log.
         if not entries:
             break
         for offset, value in codec.values(frames):
             try:
                 record = decode_record(value)
             except UnreadableMetadata:
-                continue  # of a newer version; whether that is a defect is seen when it is applied
+                continue  # A newer release wrote it. Applying it will show if that is an error.
             if isinstance(record, NodeRegistered):
                 found[record.node_id] = RememberedAddress(record.address, Offset(offset + 1))
         at = entries[-1].end

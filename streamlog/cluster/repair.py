@@ -1,20 +1,21 @@
-"""Repairs damaged ranges of this node's logs with copies from their other replicas.
+"""Repairs damaged ranges of this node's logs with copies from other replicas.
 
-Committed bytes are the same everywhere, so a range is fetched from whichever replica has it sound,
-the leader first, and put in the place of the damaged one (`storage/segments/segment`).
-Nothing else of the replica changes: neither its log's end nor its vote. A range that nobody has
-sound stays damaged, is not served, and is tried again.
+Committed bytes are identical on all replicas. A range is therefore fetched from any replica that
+has it intact, the leader first, and replaces the damaged file (`storage/segments/segment`). Nothing
+else in the replica changes, neither the end of its log nor its vote. A range that no replica has
+intact stays damaged and is not served, and the repair is retried.
 
-All other replicas may have deleted what is damaged here. Each replica of a state machine's log deletes
-for itself what a snapshot covers: the machine that runs here, if it is past the damage, saves a
-snapshot, behind which the damaged segment is deleted, too. A damaged snapshot it saves again. Any
-other log begins at the same offset everywhere, but that may lie within a segment here, of which the
-remainder is needed.
+All other replicas may already have deleted the damaged range:
+- Each replica of a state machine's log independently deletes what its snapshot covers. If the local
+  state machine is past the damage, it saves a snapshot, which lets the damaged segment be deleted
+  too. It also saves a new snapshot if the snapshot itself is damaged.
+- Any other log begins at the same offset on all replicas. That offset may lie inside a local
+  segment, whose remainder is still needed.
 
-Where nothing of this helps the replica asks its leader for a snapshot install of the log, which
-comes with its snapshot; if it leads, it hands over first.
+If none of this helps, the replica asks its leader for a snapshot install of the log, which includes
+the snapshot. If the replica is the leader, it hands over first.
 
-One range at a time: repair must not compete with the traffic of the healthy.
+Ranges are repaired one at a time, so that repair does not compete with normal traffic.
 """
 
 from __future__ import annotations
@@ -42,14 +43,18 @@ from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.segments.segment import Copy, FetchCopy
 
 READ_BYTES: Final = 1 << 20
-"""Of one call; one entry always fits."""
+"""The size limit of one ReadLog call. A single entry always fits."""
 READ_TIMEOUT_MS: Final = 10_000.0
 RETRY_PAUSE_MS: Final = 500.0
 RETRY_PAUSE_MS_MAX: Final = 30_000.0
 COPY_PAUSE_MS_MAX: Final = 1_000.0
-"""Until a copy is asked for again: while entries are on their way to a replica it takes none."""
+"""The longest pause before an install is requested again. A replica accepts no install while
+entries are in flight to it.
+"""
 DELETED_WITHIN_MS: Final = 8_000.0
-"""What lies wholly below the log's start is deleted by then; with a longer pause it was not."""
+"""The time within which a segment wholly below the log's start is normally deleted. A retry pause
+above this means that it was not.
+"""
 
 _LOG = logging.getLogger(__name__)
 
@@ -58,21 +63,21 @@ class RepairableLog(ReplicaLog, Protocol):
     """A log whose segments can be replaced."""
 
     async def repair(self, start: Offset, fetch: FetchCopy) -> bool:
-        """See GroupLog.repair."""
+        """Replace a segment, as `GroupLog.repair` specifies."""
         ...
 
 
 class NoCopy(Exception):
-    """No replica has the range sound and at hand."""
+    """No reachable replica has an intact copy of the range."""
 
     def __init__(self, failures: Sequence[str], *, deleted: bool) -> None:
-        """`deleted`: some replica had it, and deleted it since."""
+        """`deleted` means that some replica once had the range and has deleted it."""
         super().__init__("; ".join(failures) or "no other node holds a replica")
         self.deleted = deleted
 
 
 class Repairer:
-    """Watches the damage of a node."""
+    """Watches a node's damage reports and repairs the reported ranges."""
 
     def __init__(
         self,
@@ -83,7 +88,7 @@ class Repairer:
         damage: DamageReports,
         hand_over: Callable[[GroupId], Awaitable[bool]],
     ) -> None:
-        """`hand_over` lets another replica lead a group, if one can."""
+        """`hand_over` transfers the leadership of a Raft group to another replica, if possible."""
         self._hand_over = hand_over
         self._node_id, self._view, self._host = node_id, view, host
         self._channels, self._damage = channels, damage
@@ -108,8 +113,7 @@ class Repairer:
                 pause_ms = min(2 * pause_ms, RETRY_PAUSE_MS_MAX)
 
     async def _handle(self, damaged: DamagedRange, *, waited: bool) -> bool:
-        """Repair it, if that can be done now; whether a copy of the whole log is asked for, or on
-        its way."""
+        """Try to repair the range. Return whether a snapshot install is requested or in progress."""
         group = self._host.groups.get(damaged.group_id)
         if group is None or group.log.needs_install:
             # Removed, or a snapshot install is on its way.
@@ -132,7 +136,7 @@ class Repairer:
             else:
                 return False
         if (damaged.of_snapshot or not waited) and group.ask_for_snapshot(damaged.end):
-            return False  # It takes the place of a damaged one, or lets the damaged segment go.
+            return False  # The snapshot replaces a damaged one, or frees the damaged segment.
         if len(group.membership.replicas()) == 1:
             is_copied = False  # There is no other replica to copy.
         if is_copied:
@@ -167,9 +171,12 @@ class Repairer:
         group.ask_for_copy()
 
     def _sources(self, group: ReplicatedGroup) -> Sequence[tuple[str, FetchCopy]]:
-        """Nodes with a replica: the leader, then live ones, then others. Without any it is a source
-        that has nothing: the log still knows whether it deleted the range, and begins another segment
-        behind an active one, so that it can."""
+        """Return the nodes to fetch from: the leader, then live replicas, then the others.
+
+        If there are none, return a source that always fails. The repair attempt then still finds
+        out whether the range was deleted, and it seals a damaged active segment so that it can be
+        deleted.
+        """
         live = self._host.live_nodes()
         nodes = dict.fromkeys(r.node_id for r in group.membership.replicas())
         nodes.pop(self._node_id, None)
@@ -211,7 +218,7 @@ def _is_deleted(error: Exception) -> bool:
 
 
 async def serve_read_log(host: GroupHost, _: Call, data: bytes) -> bytes:
-    """The other end: committed frames of a replica on this node. Raises CallFailed."""
+    """Serve ReadLog with committed frames of a local replica. Raises CallFailed."""
     request = decoded(pb.ReadLogRequest, data)
     try:
         return pb.ReadLogResponse(frames=await _read(host, request)).SerializeToString()

@@ -1,8 +1,7 @@
-"""Scrubbing: reads all stored logs at an interval, so that damage is found while other replicas are
-sound.
+"""Reads all stored logs periodically, to find damage while other replicas are still intact.
 
-A read that fails its check reports the segment, or the snapshot (`storage/damage`). Scrubbing only
-reads, slowly enough that clients do not notice.
+A read that fails its check reports the segment or snapshot (`storage/damage`). Scrubbing only
+reads, and does so slowly enough that clients do not notice.
 """
 
 from __future__ import annotations
@@ -22,22 +21,21 @@ from streamlog.storage.damage import DamageReports
 
 READ_BYTES: Final = 1 << 20
 FIRST_WITHIN_MS: Final = 600_000
-"""The first round begins within this time after the start: a node that is often restarted scrubs,
-too."""
+"""The first round begins within this time of the start, so that often restarted nodes scrub too."""
 
 _LOG = logging.getLogger(__name__)
 
 
 class ScrubbedLog(ReplicaLog, Protocol):
-    """A log that can be read past its memory."""
+    """A log that can be read from its files, bypassing its in-memory tail."""
 
     async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
-        """See GroupLog.read_file."""
+        """Read from the files, as `GroupLog.read_file` specifies."""
         ...
 
 
 class Scrubber:
-    """Reads all logs of a node, again and again."""
+    """Reads all logs of a node in rounds, at a limited rate."""
 
     def __init__(
         self,
@@ -47,20 +45,21 @@ class Scrubber:
         damage: DamageReports,
         bytes_per_second: Callable[[], int],
     ) -> None:
-        """`bytes_per_second` is asked for again and again; it is at least 1."""
+        """`bytes_per_second` is called after every read, and must return at least 1."""
         self._host, self._clock, self._random, self._damage = host, clock, random, damage
         self._bytes_per_second = bytes_per_second
         self.rounds = 0
-        """That read every log to its end."""
+        """The number of rounds since the start that read every log to its end."""
         self.incomplete_rounds = 0
-        """Others, of those that ended."""
+        """The number of finished rounds since the start that could not read some log to its end."""
         self.scrubbed_bytes = 0
-        """All three since the start."""
+        """The number of bytes read since the start."""
 
     async def round(self) -> None:
-        """Read every log once, as far as it is committed; in an order by chance, so that rounds
-        which are cut short do not leave out the same ones. A damaged range that was reported counts
-        as read."""
+        """Read the committed part of every log once. A reported damaged range counts as read.
+
+        The order is random, so that interrupted rounds do not always skip the same logs.
+        """
         complete = True
         for group in sorted(self._host.groups.values(), key=lambda _: self._random.random()):
             try:
@@ -77,7 +76,7 @@ class Scrubber:
             self.incomplete_rounds += 1
 
     async def _scrub(self, group: ReplicatedGroup) -> None:
-        """Read one log to its end. Raises ReplicationError and OSError when that can not be done."""
+        """Read one log to its end. Raises ReplicationError or OSError if that fails."""
         log = cast("ScrubbedLog", group.log)
         if log.needs_install:
             return
@@ -110,15 +109,17 @@ class Scrubber:
             await self._read(len(loaded[1]), began_ms)
 
     async def _read(self, size_bytes: int, began_ms: float) -> None:
-        """So much was: return when no more than the rate allows was read since then."""
+        """Count a read that began at `began_ms`, and sleep long enough to keep to the rate."""
         self.scrubbed_bytes += size_bytes
         spent_ms = self._clock.monotonic_ms() - began_ms
         due_ms = 1_000 * size_bytes / self._bytes_per_second()
         await asyncio.sleep(max(0.0, due_ms - spent_ms) / 1_000)
 
     def _where_to_go_on(self, group: ReplicatedGroup, at: Offset) -> Offset | None:
-        """Where the log begins now, if that is further on; else behind the segment that was
-        reported; None: nobody knows."""
+        """Return the offset at which to resume after a failed read, or None if it is unknown.
+
+        That is the log's start if it has moved past `at`, or else the end of the damaged segment.
+        """
         if at < group.log.start.end:
             return group.log.start.end
         ends = [

@@ -1,11 +1,10 @@
-"""The read side of the metadata on one node: what it has applied, by name and by id.
+"""Provides read access to the metadata that this node has applied, by name and by id.
 
-Every node has one, controllers and others alike; it exists before the node has joined a cluster
-(then it knows the configured controllers and nothing else). Look-ups are dict accesses: produce
-does one per batch.
+Every node has a view, whether or not it is a controller. The view exists before the node has joined
+a cluster, and then knows only the configured controllers. Lookups are dict accesses, because a
+produce makes one per batch.
 
-Invariant: one look-up sees one state; what it returns never changes (a later state has new
-objects).
+Invariant: a lookup sees one state, and its result never changes. A later state has new objects.
 """
 
 from __future__ import annotations
@@ -31,8 +30,11 @@ NodeView = Node
 
 
 class NodeAddresses:
-    """replication.group.AddressBook over the view; before the metadata is known it answers from
-    what this node's log of it says, and from the configured controllers."""
+    """Implements replication.group.AddressBook on top of the view.
+
+    Until the metadata is applied, it answers from this node's metadata log and from the configured
+    controllers.
+    """
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
@@ -59,14 +61,14 @@ class ClusterView:
         self._metadata_offset = Offset(0)
         self._others: tuple[NodeId, ...] = ()
         self._waiting: dict[Future[None], None] = {}
-        """For the next change."""
+        """The futures that wait for the next change."""
         self._policy_watchers: list[Callable[[], None]] = []
         self.addresses = NodeAddresses(self)
         self._list_others()
 
     @property
     def cluster_id(self) -> int:
-        """Identity of the cluster; 0 until the node belongs to one."""
+        """The cluster's id, or 0 until the node belongs to a cluster."""
         return self._cluster_id
 
     @property
@@ -76,31 +78,33 @@ class ClusterView:
 
     @property
     def state(self) -> MetadataState | None:
-        """All of it; None before anything was applied."""
+        """The complete metadata, or None before anything was applied."""
         return self._state
 
     @cached_property
     def policy(self) -> Policy:
-        """Who may do what; another object after each change of that."""
+        """The access policy. It is a new object after each change to the access entries."""
         return Policy(() if self._state is None else self._state.access.values())
 
     def on_policy_changed(self, watcher: Callable[[], None]) -> None:
-        """Call back at once, before anybody else learns of the change."""
+        """Call `watcher` synchronously at each policy change, before anyone else learns of it."""
         self._policy_watchers.append(watcher)
 
     def nodes(self) -> Sequence[Node]:
-        """Registered nodes, by id."""
+        """Return the registered nodes, ordered by id."""
         if self._state is None:
             return ()
         return [self._state.nodes[node_id] for node_id in sorted(self._state.nodes)]
 
     def node(self, node_id: NodeId) -> Node | None:
-        """A registered node."""
+        """Return a registered node, or None."""
         return None if self._state is None else self._state.nodes.get(node_id)
 
     def address_of(self, node_id: NodeId, listener: str = CLIENTS) -> str | None:
-        """Where a node is reached: as it registered, else as it is configured. Other nodes reach it
-        where its first listener is."""
+        """Return a node's registered address, or else its configured one, or None.
+
+        Other nodes reach a node at the address of its first listener.
+        """
         if node_id in self._remembered:
             return self._remembered[node_id].address
         if self._state is not None:
@@ -110,37 +114,40 @@ class ClusterView:
         return self._configured.get(node_id)
 
     def has_registered(self, node_id: NodeId) -> bool:
-        """`address_of` it is as it registered, not as it is configured."""
+        """Return whether `address_of` has the node's registered address, not a configured one."""
         return node_id in self._remembered or self.node(node_id) is not None
 
     def other_nodes(self) -> Sequence[NodeId]:
-        """Ids of registered nodes (or remembered ones, until more is known) and configured
-        controllers without this node and without those that were removed, ascending."""
+        """Return the ids of all other known nodes, in ascending order.
+
+        These are the registered and remembered nodes and the configured controllers, except removed
+        nodes.
+        """
         return self._others
 
     def topic(self, name: str) -> Topic | None:
-        """The topic of that name."""
+        """Return the topic with this name, or None."""
         return None if self._state is None else self._state.topics_by_name.get(name)
 
     def topic_by_id(self, topic_id: int) -> Topic | None:
-        """The topic of that id."""
+        """Return the topic with this id, or None."""
         return None if self._state is None else self._state.topics.get(topic_id)
 
     def topics(self) -> Sequence[Topic]:
-        """Every topic, by id."""
+        """Return all topics, ordered by id."""
         if self._state is None:
             return ()
         return [self._state.topics[topic_id] for topic_id in sorted(self._state.topics)]
 
     def partition(self, topic_id: int, number: int) -> Partition | None:
-        """A partition, or None when topic or number are unknown."""
+        """Return a partition, or None if the topic or the number is unknown."""
         topic = self.topic_by_id(topic_id)
         if topic is None or not 0 <= number < len(topic.partitions):
             return None
         return topic.partitions[number]
 
     async def changed(self) -> None:
-        """Returns after the next change; callers check what they wait for in a loop."""
+        """Wait for the next change. Callers check their condition in a loop."""
         waiter: Future[None] = get_running_loop().create_future()
         self._waiting[waiter] = None
         try:
@@ -149,16 +156,16 @@ class ClusterView:
             self._waiting.pop(waiter, None)
 
     async def until_applied(self, offset: Offset) -> None:
-        """Returns when everything of group 0 below this offset was applied here."""
+        """Wait until this node has applied all metadata below `offset`."""
         while self._metadata_offset < offset:
             await self.changed()
 
     def joined(self, cluster_id: int) -> None:
-        """The node belongs to this cluster; called by the owner."""
+        """Set the cluster that the node belongs to. Only the view's owner calls this."""
         self._cluster_id = cluster_id
 
     def remember(self, addresses: Mapping[NodeId, RememberedAddress]) -> None:
-        """Where nodes are reached, each until the metadata is applied that far."""
+        """Use these addresses, each until the metadata is applied up to its `known_at`."""
         self._remembered = dict(addresses)
         self._forget_remembered()
         self._list_others()
@@ -175,7 +182,7 @@ class ClusterView:
         self.update(state, end)
 
     def update(self, state: MetadataState, offset: Offset) -> None:
-        """A newer state was applied."""
+        """Switch to a newer applied state, and notify watchers and waiters."""
         nodes_changed = self._state is None or self._state.nodes is not state.nodes
         access_changed = self._state is None or self._state.access is not state.access
         self._state, self._metadata_offset = state, offset

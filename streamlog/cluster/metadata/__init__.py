@@ -1,1 +1,1 @@
-"""The metadata of a cluster as a pure state machine: nodes, topics, partitions, producer ids."""
+"""Defines the cluster's metadata (nodes, topics, placement, access) as a pure state machine."""

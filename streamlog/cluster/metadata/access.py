@@ -1,7 +1,8 @@
-"""Decides changes of users, API keys, roles, ACLs and quotas.
+"""Decides changes to users, API keys, roles, ACLs and quotas.
 
-Invariant: every user that an entry names exists, or is the OpenID provider's. So a misspelt name is
-refused, and a new user never inherits what a deleted one of that name had.
+Invariant: every user that an entry names either exists or belongs to the OpenID provider. A
+misspelt name is therefore refused, and a new user never inherits the entries of a deleted user of
+that name.
 """
 
 from __future__ import annotations
@@ -31,15 +32,20 @@ from streamlog.model.cluster_version import ACCESS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 
 ENTRIES_MAX: Final = 20_000
-"""Of a cluster: each change makes every node index them anew, some 30 ms for so many."""
+"""The limit per cluster. Every node re-indexes all entries at each change: about 30 ms at the
+limit.
+"""
 EXTRA_DENIALS_MAX: Final = 5_000
 """Denials that may be added beyond ENTRIES_MAX, so that an administrator can always stop a user."""
 SHOWN_CHARACTERS_MAX: Final = 600
 
 
 def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]:
-    """Answers with what changes. A change of nothing has its record, too: else a late repetition of it
-    could undo what came in between."""
+    """Decide a change to access entries, and respond with what changes.
+
+    Even a request that changes nothing produces a record. Otherwise a late retry of it could undo a
+    change that was made in between.
+    """
     if state.cluster_version < ACCESS:
         raise StreamlogError(
             Reason.UNSUPPORTED_VERSION,
@@ -140,7 +146,7 @@ def _shuts_out_a_user(denial: AccessEntry) -> bool:
 
 
 def _user_of(entry: AccessEntry) -> str:
-    """Whom it is about; ANY: no single user."""
+    """Return the user that the entry refers to, or ANY if it refers to no single user."""
     match entry:
         case User():
             return entry.name
@@ -151,7 +157,7 @@ def _user_of(entry: AccessEntry) -> str:
 
 
 def check_user(entries: Mapping[str, AccessEntry], name: str) -> None:
-    """Raises UNKNOWN_ACCESS_ENTRY unless entries may name it."""
+    """Raise UNKNOWN_ACCESS_ENTRY unless `name` is an existing user, an OpenID user or ANY."""
     if name != ANY and not name.startswith(OIDC):
         _check_exists(entries, User(name))
 

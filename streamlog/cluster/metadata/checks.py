@@ -1,4 +1,4 @@
-"""What a request about topics may say: names and numbers, each refusal naming value and range."""
+"""Validates the names and numbers in topic requests. Each error names the value and its range."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
 def check_topic_name(name: str) -> None:
-    """Raises INVALID_TOPIC_NAME."""
+    """Raise INVALID_TOPIC_NAME unless the name is allowed."""
     if _NAME.fullmatch(name) and name not in {".", ".."}:
         return
     shown = ascii(name[:TOPIC_NAME_CHARACTERS_MAX])
@@ -39,10 +39,7 @@ def check_topic_name(name: str) -> None:
 
 
 def check_partition_count(wanted: int, present: int) -> None:
-    """`wanted` partitions for a topic that has `present`.
-
-    Raises INVALID_PARTITION_COUNT.
-    """
+    """Raise INVALID_PARTITION_COUNT unless a topic may grow from `present` to `wanted`."""
     if not present < wanted <= PARTITIONS_PER_TOPIC_MAX:
         raise StreamlogError(
             Reason.INVALID_PARTITION_COUNT,
@@ -56,7 +53,7 @@ def check_partition_count(wanted: int, present: int) -> None:
 
 
 def check_replication_factor(wanted: int, nodes: int) -> None:
-    """Raises INVALID_REPLICATION_FACTOR."""
+    """Raise INVALID_REPLICATION_FACTOR unless `wanted` is in range for this many nodes."""
     highest = min(nodes, REPLICATION_FACTOR_MAX)
     if 1 <= wanted <= highest:
         return
@@ -71,10 +68,10 @@ def check_replication_factor(wanted: int, nodes: int) -> None:
 def changed_overrides(
     before: Sequence[tuple[str, str]], set_: Mapping[str, str], unset: Sequence[str]
 ) -> tuple[tuple[tuple[str, str], ...], TopicConfig]:
-    """Overrides after a change, without those equal to the default, and the settings in force.
+    """Apply a change to a topic's overrides, and return them and the effective settings.
 
-    What was stored before and is unknown to this version is kept as it is.
-    Raises INVALID_CONFIG.
+    Overrides that equal the default are dropped. Stored overrides that this release does not know
+    are kept unchanged. Raises INVALID_CONFIG.
     """
     for key in unset:
         if key not in TOPIC_SETTINGS and not is_declaration(key):

@@ -1,6 +1,7 @@
-"""Records and snapshots of the metadata as bytes.
+"""Serializes the records and snapshots of the metadata.
 
-Invariant: equal values give equal bytes (no protobuf maps, everything sorted).
+Invariant: equal values produce equal bytes, because everything is sorted and no protobuf maps are
+used.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ SNAPSHOT_FORMAT_VERSION: Final = 1
 
 
 class UnreadableMetadata(ValueError):
-    """Bytes that were committed can not be read: a newer version wrote them, or a defect."""
+    """Committed metadata cannot be read, because a newer release wrote it or because of a bug."""
 
 
 def encode_record(record: Record) -> bytes:
-    """For the log."""
+    """Serialize a record for the log."""
     return record_to_proto(record).SerializeToString()
 
 
 def decode_record(data: bytes) -> Record:
-    """From the log. Raises UnreadableMetadata."""
+    """Parse a record from the log. Raises UnreadableMetadata."""
     try:
         record = record_from_proto(pb.MetadataRecord.FromString(data))
     except DecodeError as error:
@@ -50,13 +51,13 @@ def decode_record(data: bytes) -> Record:
 
 
 def encode_snapshot(state: MetadataState) -> bytes:
-    """The whole state."""
+    """Serialize the whole state."""
     message = pb.MetadataSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
     return metadata_state_to_proto(state, message).SerializeToString(deterministic=True)
 
 
 def decode_snapshot(data: bytes) -> MetadataState:
-    """From a snapshot. Raises UnreadableMetadata."""
+    """Parse a snapshot and rebuild the derived fields. Raises UnreadableMetadata."""
     try:
         message = pb.MetadataSnapshot.FromString(data)
     except DecodeError as error:
@@ -68,7 +69,7 @@ def decode_snapshot(data: bytes) -> MetadataState:
         )
     _check_version(message.cluster_version)
     state = metadata_state_from_proto(message)
-    # Earlier versions wrote neither the list of controllers nor who is one, nor the next replica.
+    # Earlier releases wrote no list of controllers, no controller flags and no next replica id.
     first = initial_state(state.bootstrap_record)
     controllers = state.controllers or first.controllers
     partitions = [each for topic in state.topics.values() for each in topic.partitions]

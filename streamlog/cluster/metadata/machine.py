@@ -1,4 +1,4 @@
-"""The state machine on group 0: what commands do, and what records mean.
+"""The metadata state machine on Raft group 0. It turns commands into records and applies them.
 
 | command | record | refused with |
 |---|---|---|
@@ -16,13 +16,13 @@
 | AllocateProducerIds | ProducerIdsAllocated | INVALID_REQUEST |
 | AlterAccess | AccessChanged | UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION, INVALID_REQUEST |
 
-`nodes`, `topics`, `moves` and `access` decide, `replay` says what a record means.
+`nodes`, `topics`, `moves` and `access` decide the commands, and `replay` applies the records.
 
-A repeated request (`request_id`) is answered and not done again.
-A command that would change nothing (or asks to check only) leads to no record, but see `access`. The response of a
-command about a node or topic is that node or topic afterwards.
+A repeated request (`request_id`) is answered without being executed again.
+A command that would change nothing, or that only validates, produces no record (`access` has an
+exception). The response to a command about a node or topic is that node or topic afterwards.
 
-Invariant: `replay` is total: it takes any record that `decide` once produced, in any state.
+Invariant: `replay` is total. It accepts any record that `decide` ever produced, in any state.
 """
 
 from __future__ import annotations
@@ -67,14 +67,14 @@ from streamlog.model.errors import Reason, StreamlogError
 
 @dataclass(frozen=True, slots=True)
 class ProducerIdBlock:
-    """The ids [first, first + count) belong to whoever asked."""
+    """A block of producer ids, [first, first + count), that belongs to the requesting node."""
 
     first: int
     count: int
 
 
 class MetadataMachine(StateMachine[MetadataState, Command, Record]):
-    """Implements replication.runtime.machine.StateMachine."""
+    """The metadata's implementation of replication.runtime.machine.StateMachine."""
 
     def __init__(self, bootstrap_record: BootstrapRecord) -> None:
         self._bootstrap_record = bootstrap_record

@@ -1,8 +1,8 @@
-"""Whether a partition goes on without some nodes, also while its replicas change.
+"""Determines whether a partition stays available without some nodes, also during a move.
 
-The metadata says who shall have a vote; the group's log says who has one. While a partition moves,
-the old replicas decide, or the new ones, or a majority of each: the metadata does not hear which, so
-that every set that may be in force has to keep a majority.
+The metadata has the desired voters, and the Raft group's log has the actual ones. During a move, a
+commit may need a majority of the old replicas, of the new ones, or of both. The metadata does not
+know which, so every set that may be in force must keep a majority.
 """
 
 from __future__ import annotations
@@ -14,18 +14,20 @@ from streamlog.cluster.metadata.state import Partition
 
 
 def is_majority(present: int, of: int) -> bool:
-    """So many of so many are a majority."""
+    """Return whether `present` members out of `of` are a majority."""
     return 2 * present > of
 
 
 def keeps_majority(members: Collection[NodeId], away: Collection[NodeId]) -> bool:
-    """A majority of these members remains without those who are away."""
+    """Return whether a majority of `members` remains without the nodes in `away`."""
     return is_majority(sum(each not in away for each in members), len(members))
 
 
 def goes_on_without(partition: Partition, away: Collection[NodeId]) -> bool:
-    """Every set of nodes that may decide in the partition keeps a majority without those who are
-    away. A replica that its node lost has no vote to give, though the node lives."""
+    """Return whether every voter set that may be in force keeps a majority without `away`.
+
+    A replica that its node has lost cannot vote, even though the node is alive.
+    """
     if not keeps_majority(partition.node_ids, away):
         return False
     if not partition.moving:
@@ -35,12 +37,14 @@ def goes_on_without(partition: Partition, away: Collection[NodeId]) -> bool:
 
 
 def _before(partition: Partition, away: Collection[NodeId]) -> list[list[NodeId]]:
-    """Sets of nodes that may decide until the move is settled.
+    """Return the earlier sets of nodes that may still be the voters until the move is settled.
 
-    They are the nodes that leave with those that stay: who came by the newest assignment was placed after
-    all others. If those who leave were placed last, a move was taken back: they may decide with as
-    many others as make up the number of replicas; which ones is not known, so those that are away
-    are taken. Of several other assignments in one move, those in between are not known.
+    One set is the leaving nodes plus the staying ones. A replica that the newest assignment added
+    can be recognised because it was placed after all others.
+
+    If the leaving replicas were placed last, a move was reverted. They may then vote together with
+    as many other nodes as make up the replica count. Which ones is unknown, so the worst case is
+    assumed: those in `away`. If a move had several assignments, the intermediate ones are unknown.
     """
     every = (*partition.replicas, *partition.leaving)
     placed = dict(zip(every, partition.placed_offsets, strict=True))

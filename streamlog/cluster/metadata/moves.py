@@ -1,11 +1,13 @@
-"""Decides where partitions shall live: moves, replication factors, lost replicas, and their end.
+"""Decides the desired placement of partitions: moves, replication factors and lost replicas.
 
-A decision changes only what is wanted. The group's leader brings the group there by learners and
-joint consensus, each step carrying the assignment's version, and tells by SettlePartitions. Until
-then every replica that may still be needed is kept (`leaving`).
+A decision changes only the desired placement. The leader of the partition's Raft group then changes
+the actual members by learners and joint consensus, and each step carries the assignment's version.
+The leader reports completion with SettlePartitions. Until then, every replica that may still be
+needed is kept (`leaving`).
 
-Invariant: a partition is settled only by a report of its assignment's own version: then the committed
-members are exactly those wanted, and no leader can go back to an older assignment.
+Invariant: a partition is settled only by a report with the version of its current assignment. The
+committed members are then exactly the desired ones, and no leader can return to an older
+assignment.
 """
 
 from __future__ import annotations
@@ -36,15 +38,17 @@ from streamlog.cluster.metadata.topics import find_topic
 from streamlog.model.errors import Reason, StreamlogError
 
 ASSIGNMENTS_MAX = 1_000
-"""Of one command: bounds its record."""
+"""The limit per command, which bounds the size of its record."""
 LEAVING_MAX = 2 * REPLICATION_FACTOR_MAX
-"""Replicas that a partition may have left behind before its move is settled."""
+"""The maximum number of leaving replicas that a partition may have before its move is settled."""
 _NOWHERE = Offset(0)
 
 
 def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> Decision[Record]:
-    """All of the assignments, or none; with `order_only`, those that still fit. Answers with the
-    partitions as they are wanted then."""
+    """Accept all assignments or none, and respond with the partitions' desired placement.
+
+    With `order_only`, assignments that no longer apply are skipped.
+    """
     if len(command.assignments) > ASSIGNMENTS_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -74,7 +78,7 @@ def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> De
 
 
 def set_replication_factor(state: MetadataState, command: SetReplicationFactor) -> Decision[Record]:
-    """More replicas, or fewer, of all partitions of a topic. Answers with the topic."""
+    """Add or remove replicas of all partitions of a topic, and respond with the topic."""
     topic = find_topic(state, command.topic)
     if was_done(state, command.request_id):
         return Decision((), topic)
@@ -104,8 +108,10 @@ def set_replication_factor(state: MetadataState, command: SetReplicationFactor) 
 
 
 def renew_replica(state: MetadataState, command: RenewReplica) -> Decision[Record]:
-    """A new replica, of a new id, in the place of one that its node lost. Nothing is done for the
-    only replica that a partition has and had: there is nobody to copy it from."""
+    """Replace a replica that its node has lost with one of a new id on the same node.
+
+    Nothing is done if the partition has no other replica, desired or leaving, to copy from.
+    """
     topic = state.topics.get(command.topic_id)
     if topic is None or command.partition >= len(topic.partitions):
         return Decision((), None)
@@ -123,7 +129,7 @@ def renew_replica(state: MetadataState, command: RenewReplica) -> Decision[Recor
 
 
 def settle_partitions(state: MetadataState, command: SettlePartitions) -> Decision[Record]:
-    """Groups that have come to exactly what is wanted; other reports are late, and mean nothing."""
+    """Settle the partitions that have exactly their desired placement. Ignore stale reports."""
     settled: dict[tuple[int, int], None] = {}
     for group in command.groups:
         topic = state.topics.get(group.topic_id)
@@ -201,7 +207,7 @@ def _check_leaving(wanted: Partition, assignment: Assignment) -> None:
 def _replicas(
     state: MetadataState, partition: Partition, nodes: Collection[NodeId]
 ) -> tuple[Replica, ...]:
-    """Those that are there, or were and are not deleted yet; else new ones."""
+    """Return a replica for each node: its desired or leaving one if it has any, or a new one."""
     present: dict[NodeId, Replica] = {}
     for replica in (*partition.replicas, *reversed(partition.leaving)):
         present.setdefault(replica.node_id, replica)

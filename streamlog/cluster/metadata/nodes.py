@@ -1,13 +1,12 @@
-"""Decides about nodes: registrations, what operators want of them, their end, and who votes on the
-metadata.
+"""Decides node registrations, conditions and removals, the controllers and the cluster version.
 
 Rules:
-1. A node id belongs to one data directory for ever. A node that was removed never comes back.
-2. What would leave a partition, or the metadata, without a majority is refused; `force` is for
-   those who know better (a maintenance that is short, a partition that is lost anyway). Members
-   that are in force count as well as those that are wanted.
-3. A node is removed when nothing is on it and it does not vote.
-4. What is so already is answered as done, whatever would stand against it now.
+1. A node id belongs to one data directory forever. A removed node never returns.
+2. A change that would leave a partition or the metadata without a majority is refused. `force`
+overrides this, for example for a short maintenance or a partition that is lost anyway. Both the
+actual and the desired members count.
+3. A node can be removed only if it holds no replicas and does not vote.
+4. A request for the state that already holds succeeds, even if the checks would now refuse it.
 """
 
 from __future__ import annotations
@@ -42,17 +41,17 @@ CONTROLLERS_MAX = 7
 
 @dataclass(frozen=True, slots=True)
 class ClusterVersion:
-    """Answer to RaiseClusterVersion."""
+    """The response to RaiseClusterVersion."""
 
     version: int
 
 
 _NAMED_MAX = 5
-"""Partitions that a refusal names."""
+"""The maximum number of partitions or nodes that an error message lists."""
 
 
 def find_node(state: MetadataState, node_id: NodeId) -> Node:
-    """The node. Raises UNKNOWN_NODE."""
+    """Return the node, or raise UNKNOWN_NODE."""
     node = state.nodes.get(node_id)
     if node is None:
         known = ", ".join(str(each) for each in sorted(state.nodes))
@@ -66,7 +65,7 @@ def find_node(state: MetadataState, node_id: NodeId) -> Node:
 
 
 def register_node(state: MetadataState, command: RegisterNode) -> Decision[Record]:
-    """Let a node take part, anew or again. Answers with the node."""
+    """Register a new or restarted node, and respond with the node."""
     bootstrap_record = state.bootstrap_record
     if command.cluster_id not in {0, bootstrap_record.cluster_id}:
         raise StreamlogError(
@@ -112,7 +111,7 @@ def register_node(state: MetadataState, command: RegisterNode) -> Decision[Recor
         replica_id = voter.replica_id
     else:
         replica_id = ReplicaId(state.next_metadata_replica_id)
-    # A replica that an earlier start was given is lost, too, whether or not the node remembers it.
+    # A replica assigned to an earlier start is lost too, even if the node has forgotten it.
     anew = known is not None and known.boot_id != command.boot_id
     if command.lost_metadata_replica and (replica_id == command.lost_metadata_replica or anew):
         replica_id = ReplicaId(state.next_metadata_replica_id)
@@ -152,7 +151,7 @@ def _check_registration(command: RegisterNode) -> None:
 
 
 def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decision[Record]:
-    """Take a node out of service, or back into it. Answers with the node."""
+    """Take a node out of service or back into service, and respond with the node."""
     node = find_node(state, command.node_id)
     if was_done(state, command.request_id):
         return Decision((), node)
@@ -163,7 +162,7 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decis
             " shall not be drained",
         )
     changed = (node.condition, node.replacement) != (command.condition, command.replacement)
-    # Who only checks a maintenance asks whether the node may be away now, in maintenance or not.
+    # Validating a maintenance asks whether the node may go down now, whatever its condition is.
     if command.condition is NodeCondition.MAINTENANCE and (changed or command.validate_only):
         _check_maintenance(state, node, command)
     elif command.condition is NodeCondition.DRAINING and changed:
@@ -203,7 +202,7 @@ def _check_metadata(
     command: SetNodeCondition,
     away: Collection[NodeId],
 ) -> None:
-    """Refuse when the node is missing for a majority of those that vote, or shall."""
+    """Raise MAJORITY_AT_RISK if the actual or desired controllers need the node for a majority."""
     away = dict.fromkeys((*away, *command.lost_voters))
     for what, members in (
         ("controllers", state.controllers),
@@ -251,8 +250,8 @@ def _check_draining(state: MetadataState, node: Node, command: SetNodeCondition)
             )
     if command.force:
         return
-    # Nobody stops. After a forced recovery the majority that was is gone for good, and the partition
-    # comes to what it is assigned to: that alone counts.
+    # Draining stops no node, so only the desired placement counts. After a forced recovery the
+    # old majority is gone permanently, and the partition still reaches its desired placement.
     dead = command.dead_nodes
     stuck = [
         partition
@@ -270,7 +269,7 @@ def _refuse_stuck(
     away: Collection[NodeId],
     more: str = "",
 ) -> None:
-    """Refuse when there are any such partitions."""
+    """Raise MAJORITY_AT_RISK if `stuck` is not empty."""
     if stuck:
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
@@ -281,7 +280,7 @@ def _refuse_stuck(
 
 
 def remove_node(state: MetadataState, command: RemoveNode) -> Decision[Record]:
-    """Forget a node that nothing is on. A repetition is no error."""
+    """Remove a node that holds no replicas and does not vote. Repeating this is not an error."""
     if command.node_id in state.removed_nodes:
         return Decision((), None)
     node = find_node(state, command.node_id)
@@ -312,7 +311,7 @@ def remove_node(state: MetadataState, command: RemoveNode) -> Decision[Record]:
 
 
 def set_controllers(state: MetadataState, command: SetControllers) -> Decision[Record]:
-    """Let other nodes vote on the metadata."""
+    """Set the nodes that should vote on the metadata."""
     wanted = tuple(sorted(dict.fromkeys(command.node_ids)))
     if not 1 <= len(command.node_ids) <= CONTROLLERS_MAX or len(wanted) != len(command.node_ids):
         raise StreamlogError(
@@ -329,7 +328,7 @@ def set_controllers(state: MetadataState, command: SetControllers) -> Decision[R
                 Reason.INVALID_REQUEST,
                 f"node {node_id} is drained or in maintenance: it can not become a controller",
             )
-    # Of those that vote now a majority lives, whoever else shall vote: it commits this.
+    # The current voters need no check, because this commits only if a majority of them is alive.
     live = sum(node_id not in command.dead_nodes for node_id in wanted)
     if not is_majority(live, len(wanted)):
         raise StreamlogError(
@@ -342,7 +341,7 @@ def set_controllers(state: MetadataState, command: SetControllers) -> Decision[R
 
 
 def raise_cluster_version(state: MetadataState, command: RaiseClusterVersion) -> Decision[Record]:
-    """Let nodes use what all of them know. Answers with the version."""
+    """Raise the cluster version to one that all nodes support, and respond with the version."""
     version = command.version or max(state.newest_version, state.cluster_version)
     if version == state.cluster_version:
         return Decision((), ClusterVersion(version))

@@ -1,20 +1,20 @@
-"""Which nodes get the replicas of a topic's partitions: pure and deterministic.
+"""Chooses the nodes for the replicas of a topic's partitions. It is pure and deterministic.
 
-1. The replicas of a partition go to different racks as long as there are racks, and then again
-   round the racks; never two to one node.
-2. Within these bounds every rack and every node gets equally many replicas of the topic; among
-   equals, whoever holds fewest replicas of other topics.
+1. A partition's replicas go to different racks. If there are more replicas than racks, the racks
+are used again in turn. No node gets two replicas of a partition.
+2. Within these constraints, every rack and every node gets equally many replicas of the topic. Ties
+go to the one with the fewest replicas of other topics.
 3. Every node leads equally many partitions of the topic.
-4. A node of a higher reserve gets replicas only where those of a lower one do not suffice, and then
-   leads none.
+4. A node with a higher `reserve` gets replicas only if the nodes with a lower one do not suffice,
+and it leads none.
 
-Why the spread stays within 1 (racks of equal size): taking the k least loaded of n racks keeps
-their loads within 1 of each other, and so does taking the least loaded node within a rack. A node
-with r replicas of k per partition can lead floor(r/k) to ceil(r/k) of them for all nodes at once
-(the fractional assignment 1/k is feasible, so an integral one is); `_balance_leaders` finds it by
-moving leaderships along augmenting paths until no path lowers a maximum.
+With racks of equal size, the counts differ by at most 1. Taking the k least loaded of n racks keeps
+their loads within 1 of each other, and so does taking the least loaded node within a rack. With k
+replicas per partition, all nodes can simultaneously lead between floor(r/k) and ceil(r/k) of their
+r replicas: the fractional assignment 1/k is feasible, so an integral one is too. `_balance_leaders`
+finds it by moving leaderships along augmenting paths until no path lowers a maximum.
 
-Racks of different size can not be served like that: there distinct racks come first.
+Racks of different sizes cannot be balanced like that. Distinct racks then take priority.
 """
 
 from __future__ import annotations
@@ -29,18 +29,19 @@ from replication.types import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A node that may get replicas, and its load before."""
+    """A node that may get replicas, with its load before the placement."""
 
     node_id: NodeId
     rack: str
     topic_replicas: int = 0
-    """Of the topic that is being placed."""
+    """The node's replicas of the topic that is being placed."""
     topic_leaders: int = 0
     total_replicas: int = 0
-    """Of all topics."""
+    """The node's replicas of all topics."""
     total_leaders: int = 0
     reserve: int = 0
-    """0: may be taken; nodes of higher ones only when there are too few others."""
+    """The fallback tier, normally 0. Higher tiers are used only if lower ones have too few nodes.
+    """
 
 
 @dataclass(slots=True)
@@ -62,7 +63,7 @@ class _Load:
 class _Rack:
     name: str
     nodes: list[_Load]
-    """Those of lower reserves first: in this order they are taken."""
+    """The rack's nodes in the order in which their tiers are used, lowest `reserve` first."""
     replicas: int
     total: int
 
@@ -74,9 +75,9 @@ class _Rack:
 def place(
     partition_count: int, replication_factor: int, candidates: Sequence[Candidate]
 ) -> tuple[tuple[NodeId, ...], ...]:
-    """Nodes of each partition's replicas, the preferred leader first.
+    """Return the nodes for each partition's replicas, with the preferred leader first.
 
-    Requires 1 <= replication_factor <= len(candidates), node ids each once.
+    Requires 1 <= replication_factor <= len(candidates), and distinct node ids.
     """
     invariant(
         1 <= replication_factor <= len(candidates),
@@ -116,7 +117,7 @@ def _racks(loads: dict[NodeId, _Load]) -> list[_Rack]:
 
 
 def _choose_nodes(racks: list[_Rack], count: int) -> list[NodeId]:
-    """Take `count` nodes for one partition, and count them in."""
+    """Choose `count` nodes for one partition, and add it to their loads."""
     used: dict[str, list[NodeId]] = {rack.name: [] for rack in racks}
     chosen: list[NodeId] = []
     for _ in range(count):
@@ -138,8 +139,10 @@ def _choose_nodes(racks: list[_Rack], count: int) -> list[NodeId]:
 def _balance_leaders(
     sets: list[list[NodeId]], leaders: list[NodeId], loads: dict[NodeId, _Load]
 ) -> None:
-    """Move leaderships until no chain of moves takes one from a node to another that has at
-    least two fewer. `loads` has the nodes that may lead."""
+    """Move leaderships until no chain of moves can pass one to a node with at least two fewer.
+
+    `loads` has the nodes that may lead.
+    """
     led: dict[NodeId, list[int]] = {node: [] for node in loads}
     for number, leader in enumerate(leaders):
         led[leader].append(number)
@@ -183,7 +186,7 @@ def _shed(
 
 
 def _rotated(nodes: list[NodeId], by: int) -> list[NodeId]:
-    """Successors in turn, so that a dead leader's partitions do not all go to one node."""
+    """Rotate the followers, so that a dead leader's partitions do not all go to one node."""
     if not nodes:
         return nodes
     cut = by % len(nodes)

@@ -1,8 +1,9 @@
-"""Commands to the metadata (what is wanted) and its records (what came to be).
+"""Defines the metadata's commands (requested changes) and records (decided changes).
 
-Commands carry all that `decide` may not find out by itself: times, random numbers, the nodes that
-seem dead, those that vote on the metadata. `request_id` is random and not 0: a command that is sent
-again because its answer got lost is recognised by it, and answered without doing it twice.
+A command carries everything that the pure `decide` cannot find out by itself: times, random
+numbers, the nodes that appear dead, and the metadata's current voters. `request_id` is random and
+not 0. It identifies a command that is sent again after a lost response, which is then answered
+without being executed twice.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from streamlog.model.cluster_version import FIRST
 
 @dataclass(frozen=True, slots=True)
 class RegisterNode:
-    """A node wants to take part. `cluster_id` 0: it knows of none yet."""
+    """Command to register a node. `cluster_id` is 0 if the node knows no cluster yet."""
 
     cluster_id: int
     node_id: NodeId
@@ -28,16 +29,16 @@ class RegisterNode:
     boot_id: int
     registered_at_ms: int
     lost_metadata_replica: ReplicaId = ReplicaId(0)
-    """Its replica of the metadata, when it may have forgotten its votes: it gets another id."""
+    """The node's metadata replica, if it may have forgotten its votes. It then gets a new id."""
     supported_version: int = FIRST
-    """Newest cluster version that its software knows."""
+    """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
     """Name and advertised address of each listener for clients besides the first one."""
 
 
 @dataclass(frozen=True, slots=True)
 class CreateTopic:
-    """A topic is wanted."""
+    """Command to create a topic."""
 
     name: str
     partition_count: int
@@ -46,16 +47,16 @@ class CreateTopic:
     request_id: int = 0
     validate_only: bool = False
     avoided_nodes: tuple[NodeId, ...] = ()
-    """They get replicas only when there are too few others."""
+    """Nodes that get replicas only if there are too few others."""
     assignments: tuple[Assignment, ...] = ()
-    """Of all partitions, in order; empty: they are placed."""
+    """The nodes for all partitions, in order. If this is empty, they are placed automatically."""
     user: str = ""
     """The user whose share of the cluster's limits this counts against. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
 class AlterTopic:
-    """Other settings are wanted."""
+    """Command to change a topic's settings."""
 
     name: str
     overrides: Mapping[str, str]
@@ -66,7 +67,7 @@ class AlterTopic:
 
 @dataclass(frozen=True, slots=True)
 class AddPartitions:
-    """`partition_count` partitions are wanted in all."""
+    """Command to grow a topic to `partition_count` partitions in total."""
 
     name: str
     partition_count: int
@@ -80,17 +81,17 @@ class AddPartitions:
 
 @dataclass(frozen=True, slots=True)
 class DeleteTopic:
-    """A topic shall go."""
+    """Command to delete a topic."""
 
     name: str
     request_id: int = 0
     topic_id: int = 0
-    """That it must have; 0: any."""
+    """The id that the topic must have, or 0 for any."""
 
 
 @dataclass(frozen=True, slots=True)
 class AllocateProducerIds:
-    """A node wants a block of producer ids."""
+    """Command to allocate a block of producer ids to a node."""
 
     node_id: NodeId
     count: int
@@ -98,39 +99,39 @@ class AllocateProducerIds:
 
 @dataclass(frozen=True, slots=True)
 class SetNodeCondition:
-    """Something else is wanted of a node."""
+    """Command to make a node active, put it in maintenance, or drain it."""
 
     node_id: NodeId
     condition: NodeCondition
     replacement: NodeId = NodeId(0)
     force: bool = False
-    """Go ahead although partitions may be without a majority for some time."""
+    """Proceed even if partitions may be without a majority for some time."""
     validate_only: bool = False
-    """Check only: whether it may rest now, even when it does already."""
+    """Only check. For maintenance, the check runs even if the node is already in maintenance."""
     dead_nodes: tuple[NodeId, ...] = ()
     request_id: int = 0
     voters: tuple[NodeId, ...] = ()
-    """That vote on the metadata in the newest configuration; empty: not known."""
+    """The metadata's voters in the newest configuration. Empty if they are unknown."""
     old_voters: tuple[NodeId, ...] = ()
-    """In a joint configuration, those whose majority is needed, too."""
+    """In a joint configuration, the previous voters, whose majority is needed too."""
     lost_voters: tuple[NodeId, ...] = ()
-    """Of these those whose replica is lost, and is being replaced: they live, and give no vote."""
+    """Voters, new or old, whose lost replica is being replaced. They are alive but cannot vote."""
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveNode:
-    """A node shall go for good."""
+    """Command to remove a node permanently."""
 
     node_id: NodeId
     validate_only: bool = False
     request_id: int = 0
     voters: tuple[NodeId, ...] = ()
-    """That vote on the metadata in any configuration in force; empty: not known."""
+    """The metadata's voters in any configuration in force. Empty if they are unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetControllers:
-    """These nodes shall vote on the metadata."""
+    """Command to make these nodes the voters of the metadata."""
 
     node_ids: tuple[NodeId, ...]
     validate_only: bool = False
@@ -140,17 +141,17 @@ class SetControllers:
 
 @dataclass(frozen=True, slots=True)
 class RaiseClusterVersion:
-    """What a newer release brought may be used."""
+    """Command to enable the features of a newer release."""
 
     version: int = 0
-    """0: the newest that all nodes know."""
+    """The new cluster version, or 0 for the newest that all nodes support."""
     validate_only: bool = False
     request_id: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """Nodes that shall hold a partition, the preferred leader first."""
+    """The desired nodes of a partition, with the preferred leader first."""
 
     topic: str
     partition: int
@@ -159,22 +160,23 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class ReassignPartitions:
-    """Partitions shall live elsewhere."""
+    """Command to change the desired placement of partitions."""
 
     assignments: tuple[Assignment, ...]
     force: bool = False
-    """Although no majority lives, as far as is known: after a forced recovery."""
+    """Proceed even if no majority appears to be alive, as after a forced recovery."""
     validate_only: bool = False
     dead_nodes: tuple[NodeId, ...] = ()
     request_id: int = 0
     order_only: bool = False
-    """Only the order of nodes is to be another: partitions that move, or are on other nodes than
-    those named, are left alone."""
+    """Change only the order of the nodes. Partitions that are moving, or that are on other nodes
+    than the named ones, are skipped.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class SetReplicationFactor:
-    """All partitions of a topic shall have so many replicas."""
+    """Command to give every partition of a topic `replication_factor` replicas."""
 
     topic: str
     replication_factor: int
@@ -185,7 +187,7 @@ class SetReplicationFactor:
 
 @dataclass(frozen=True, slots=True)
 class RenewReplica:
-    """A node lost a replica that it had: another shall take its place there."""
+    """Command to replace a replica that a node has lost with a new one on the same node."""
 
     topic_id: int
     partition: int
@@ -194,7 +196,7 @@ class RenewReplica:
 
 @dataclass(frozen=True, slots=True)
 class SettledGroup:
-    """The newest committed configuration of a group, which has voters only."""
+    """The newest committed configuration of a partition's Raft group, which has only voters."""
 
     topic_id: int
     partition: int
@@ -205,29 +207,29 @@ class SettledGroup:
 
 @dataclass(frozen=True, slots=True)
 class SettlePartitions:
-    """Leaders of groups tell that their moves are done."""
+    """Command with which a leader reports that the moves of its partitions are complete."""
 
     groups: tuple[SettledGroup, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class AlterAccess:
-    """Other users, API keys, roles, ACLs or quotas are wanted."""
+    """Command to change users, API keys, roles, ACLs or quotas."""
 
     put: tuple[AccessEntry, ...] = ()
     remove: tuple[AccessEntry, ...] = ()
     replace_users: bool = False
     validate_only: bool = False
     only_first: bool = False
-    """Do nothing if there ever was a change."""
+    """Do nothing if access has ever been changed before."""
     caller: str = ""
     """A user who must still be able to change access afterwards."""
     caller_roles: tuple[str, ...] = ()
     decoy_key: bytes = field(default=b"", repr=False)
-    """Random; it is kept if this is the first change."""
+    """Random bytes that become `MetadataState.decoy_key` if this is the first change."""
     request_id: int = 0
     merge_credentials: bool = False
-    """Users keep the credentials of other mechanisms; one of 0 iterations is deleted."""
+    """Keep users' credentials for other mechanisms. A credential with 0 iterations is deleted."""
 
 
 Command = (
@@ -251,7 +253,7 @@ Command = (
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A partition's group and replicas, the preferred leader first."""
+    """A new partition's Raft group and replicas, with the preferred leader first."""
 
     group_id: GroupId
     replicas: tuple[Replica, ...]
@@ -263,7 +265,7 @@ Overrides = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class NodeRegistered:
-    """A node registered, anew or with changes."""
+    """A node registered for the first time, or with changed details."""
 
     node_id: NodeId
     address: str
@@ -278,7 +280,7 @@ class NodeRegistered:
 
 @dataclass(frozen=True, slots=True)
 class TopicCreated:
-    """A topic exists from now on."""
+    """A topic was created."""
 
     topic_id: int
     name: str
@@ -291,7 +293,7 @@ class TopicCreated:
 
 @dataclass(frozen=True, slots=True)
 class TopicConfigured:
-    """A topic's settings are these from now on."""
+    """A topic's overrides were replaced with these."""
 
     topic_id: int
     overrides: Overrides
@@ -300,7 +302,7 @@ class TopicConfigured:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsAdded:
-    """A topic has these partitions more."""
+    """Partitions were added to a topic."""
 
     topic_id: int
     partitions: tuple[Placed, ...]
@@ -311,7 +313,7 @@ class PartitionsAdded:
 
 @dataclass(frozen=True, slots=True)
 class TopicDeleted:
-    """A topic and its data are gone."""
+    """A topic was deleted with its data."""
 
     topic_id: int
     request_id: int = 0
@@ -327,7 +329,7 @@ class ProducerIdsAllocated:
 
 @dataclass(frozen=True, slots=True)
 class NodeConditionSet:
-    """Operators want something else of a node."""
+    """An operator changed a node's condition."""
 
     node_id: NodeId
     condition: NodeCondition
@@ -337,7 +339,7 @@ class NodeConditionSet:
 
 @dataclass(frozen=True, slots=True)
 class NodeRemoved:
-    """A node is gone for good."""
+    """A node was removed permanently."""
 
     node_id: NodeId
     request_id: int = 0
@@ -345,7 +347,7 @@ class NodeRemoved:
 
 @dataclass(frozen=True, slots=True)
 class ControllersSet:
-    """The metadata shall be voted on by these nodes, ascending."""
+    """The desired voters of the metadata were set to these nodes, in ascending order."""
 
     node_ids: tuple[NodeId, ...]
     request_id: int = 0
@@ -353,7 +355,7 @@ class ControllersSet:
 
 @dataclass(frozen=True, slots=True)
 class ClusterVersionRaised:
-    """All nodes may use what belongs to the version."""
+    """The cluster version was raised, so all nodes may use its features."""
 
     version: int
     request_id: int = 0
@@ -361,7 +363,7 @@ class ClusterVersionRaised:
 
 @dataclass(frozen=True, slots=True)
 class Reassignment:
-    """The replicas that a partition shall have, the preferred leader first."""
+    """The desired replicas of a partition, with the preferred leader first."""
 
     topic_id: int
     partition: int
@@ -370,7 +372,7 @@ class Reassignment:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsReassigned:
-    """Partitions shall live elsewhere."""
+    """The desired placement of partitions was changed."""
 
     reassignments: tuple[Reassignment, ...]
     request_id: int = 0
@@ -378,10 +380,10 @@ class PartitionsReassigned:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsSettled:
-    """Groups have come to the replicas they shall have."""
+    """The Raft groups of these partitions have reached their desired placement."""
 
     partitions: tuple[tuple[int, int], ...]
-    """Topic ids and numbers."""
+    """Pairs of a topic id and a partition number."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,12 @@
-"""Where replicas go when something changes: pure and deterministic.
+"""Plans where existing replicas move. It is pure and deterministic.
 
-A drained node gives each replica to the node that suits best; a replica's place in the order stays,
-so that leaderships move with it. Balancing moves one replica at a time from the fullest node to the
-emptiest, and then leaderships, until nothing differs by more than one. Leaderships alone are evened
-among the nodes that hold a partition already, which copies nothing.
+Each replica of a drained node goes to the most suitable node. It keeps its position in the
+partition's replica list, so preferred leaderships move with it. Balancing moves one replica at a
+time from the fullest node to the emptiest, and then moves leaderships, until no counts differ by
+more than one. Leaderships alone are balanced among the nodes that already hold a partition, which
+copies no data.
 
-In all of it racks come first: a partition never ends up in fewer racks than it could.
+Racks always take priority: a partition never ends up in fewer racks than it could have.
 """
 
 from __future__ import annotations
@@ -26,17 +27,19 @@ from streamlog.cluster.metadata.state import (
 )
 
 PAIRS_TRIED = 4
-"""Of the fullest and the emptiest nodes: bounds the work when racks forbid what would be even."""
+"""How many of the fullest and emptiest nodes are tried. It bounds the work if racks prevent
+balance.
+"""
 _NOTHING = Load(0, 0)
 
 
 def hosts(state: MetadataState) -> list[Node]:
-    """Nodes that may hold new replicas: all but those that are drained."""
+    """Return the nodes that may hold new replicas, which are all that are not drained."""
     return [node for node in state.nodes.values() if node.condition is not NodeCondition.DRAINING]
 
 
 def in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
-    """Nodes that should: also alive, and not in maintenance."""
+    """Return the nodes that should get new replicas: alive, not drained and not in maintenance."""
     return [
         node
         for node in state.nodes.values()
@@ -45,7 +48,7 @@ def in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
 
 
 def candidates(state: MetadataState, topic: Topic | None, nodes: Iterable[Node]) -> list[Candidate]:
-    """The nodes with what they hold."""
+    """Return the nodes with their current loads, as candidates for placement."""
     of_topic = changed_loads({}, topic.partitions if topic else ())
     return [
         Candidate(
@@ -62,18 +65,18 @@ def candidates(state: MetadataState, topic: Topic | None, nodes: Iterable[Node])
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A partition and the nodes that shall hold it, the preferred leader first."""
+    """A partition and its desired nodes, with the preferred leader first."""
 
     partition: Partition
     node_ids: tuple[NodeId, ...]
 
 
 class Relocation:
-    """Plans moves one after the other; each counts for the next.
+    """Plans a sequence of moves. Each move takes the earlier ones into account.
 
     Args:
-        state: where everything is.
-        dead: nodes that seem dead: nothing goes there.
+        state: the metadata with the current placement.
+        dead: nodes that appear dead, which get no replicas.
     """
 
     def __init__(self, state: MetadataState, dead: Collection[NodeId] = ()) -> None:
@@ -83,7 +86,7 @@ class Relocation:
         self._by_topic: dict[int, dict[NodeId, Load]] = {}
 
     def replacement(self, partition: Partition, gone: NodeId) -> Move | None:
-        """Another node in the place of `gone`; None: there is none."""
+        """Plan a move that replaces the node `gone`. Return None if no node is available."""
         named = self._state.nodes[gone].replacement if gone in self._state.nodes else NodeId(0)
         kept = [node_id for node_id in partition.node_ids if node_id != gone]
         if named and named in self._hosts and named not in kept:
@@ -96,7 +99,7 @@ class Relocation:
         return self._note(Move(partition, nodes))
 
     def resized(self, partition: Partition, count: int) -> Move | None:
-        """So many replicas; None: there are not enough nodes."""
+        """Plan a move to `count` replicas. Return None if there are not enough nodes."""
         nodes = list(partition.node_ids)
         while len(nodes) > count:
             nodes.remove(self._most_dispensable(partition, nodes))
@@ -108,13 +111,15 @@ class Relocation:
         return self._note(Move(partition, tuple(nodes)))
 
     def balance(self, count: int) -> list[Move]:
-        """At most `count` moves towards an even spread; partitions that move are left alone."""
+        """Plan at most `count` moves towards an even spread. Moving partitions are skipped."""
         return self._plan(count, lambda each: self._even_replicas(each) or self._even_leaders(each))
 
     def even_leaders(self, count: int) -> list[Move]:
-        """At most `count` other orders of the nodes that partitions are on, so that each node is
-        preferred by equally many; partitions that move are left alone."""
-        # Bounds the work where nothing is due: otherwise all partitions would be looked at.
+        """Plan at most `count` reorderings of replica lists that balance the preferred leaders.
+
+        Moving partitions are skipped.
+        """
+        # Avoid scanning all partitions when the leaders are already balanced.
         leaders = [load.leaders for load in self._loads.values()]
         if max(leaders, default=0) - min(leaders, default=0) < 2:
             return []
@@ -136,7 +141,7 @@ class Relocation:
             if move is None:
                 break
             group_id = move.partition.group_id
-            # Planned twice: one move from where it is to where it ends.
+            # If a partition is planned twice, merge both into one move.
             first = moves.get(group_id)
             moves[group_id] = Move(first.partition if first else move.partition, move.node_ids)
             present[group_id] = self._as_planned(move)
@@ -145,7 +150,7 @@ class Relocation:
     # -- choice ----------------------------------------------------------------------------------
 
     def _best(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
-        """The node to add to `kept`: in a rack that has fewest of them, then the emptiest."""
+        """Return the best node to add to `kept`: by least used rack, then by lowest load."""
         of_topic = self._topic_loads(partition.topic_id)
         used = self._racks(kept)
         free = [node for node_id, node in self._hosts.items() if node_id not in kept]
@@ -162,8 +167,11 @@ class Relocation:
         ).node_id
 
     def _most_dispensable(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
-        """The node to take away: one that nothing shall be on, then of the rack that has most,
-        then the fullest; the preferred leader only when nothing else is left."""
+        """Return the best node to remove from a partition.
+
+        Nodes that are out of service go first. After that the preferred leader is spared, and the
+        choice is by most used rack, then by highest load.
+        """
         of_topic = self._topic_loads(partition.topic_id)
         used = self._racks(nodes)
 
@@ -181,7 +189,7 @@ class Relocation:
         return max(nodes, key=rank)
 
     def _even_replicas(self, partitions: Collection[Partition]) -> Move | None:
-        """One replica from a full node to one that has at least two fewer."""
+        """Plan to move one replica from a full node to one that has at least two fewer."""
         by_load = sorted(self._hosts, key=lambda node_id: (self._loads[node_id].replicas, node_id))
         for full in by_load[: -1 - PAIRS_TRIED : -1]:
             for empty in by_load[:PAIRS_TRIED]:
@@ -193,7 +201,7 @@ class Relocation:
         return None
 
     def _shift(self, partitions: Collection[Partition], full: NodeId, empty: NodeId) -> Move | None:
-        """The partition whose replica goes from `full` to `empty` best."""
+        """Return the best move of a replica from `full` to `empty`, or None if there is none."""
         leads = self._loads[full].leaders > self._loads[empty].leaders
 
         def rank(partition: Partition) -> tuple[int, bool, int]:
@@ -215,7 +223,7 @@ class Relocation:
         return Move(chosen, _exchanged(chosen.node_ids, full, empty))
 
     def _even_leaders(self, partitions: Collection[Partition]) -> Move | None:
-        """One preferred leadership from a node to another that has at least two fewer."""
+        """Plan to move one preferred leadership to a node that has at least two fewer."""
         for partition in partitions:
             leader = partition.preferred_leader
             able = [
@@ -241,7 +249,7 @@ class Relocation:
         return used
 
     def _spread(self, nodes: Iterable[NodeId]) -> int:
-        """In how many racks they are."""
+        """Return the number of racks that these nodes are in."""
         return len(self._racks(nodes))
 
     def _topic_loads(self, topic_id: int) -> dict[NodeId, Load]:
@@ -252,7 +260,7 @@ class Relocation:
         return loads
 
     def _note(self, move: Move) -> Move:
-        """Count the move."""
+        """Apply the move to the planned loads, and return it."""
         before, after = move.partition, self._as_planned(move)
         topic_id = before.topic_id
         of_topic = changed_loads(self._topic_loads(topic_id), [before], -1)
@@ -262,7 +270,7 @@ class Relocation:
         return move
 
     def _as_planned(self, move: Move) -> Partition:
-        """The partition as it would be; only nodes matter here."""
+        """Return the partition after the move. Only the node ids of its replicas are meaningful."""
         some = move.partition.replicas[0]
         return replace(
             move.partition,

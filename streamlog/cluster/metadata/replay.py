@@ -1,6 +1,6 @@
-"""What records mean: the state after each of them.
+"""Applies records to the metadata state.
 
-Invariant: total: any record that was ever decided is taken, in any state.
+Invariant: replay is total. It accepts any record that was ever decided, in any state.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ from streamlog.model.settings.topic import TopicConfig
 
 
 def was_done(state: MetadataState, request_id: int) -> bool:
-    """A request of that identity was carried out lately."""
+    """Return whether a request with this id was executed recently."""
     return request_id != 0 and request_id in state.recent_requests
 
 
 def registered_node(state: MetadataState, record: NodeRegistered) -> Node:
-    """The node after its registration."""
+    """Return the node as it is after this registration."""
     known = state.nodes.get(record.node_id)
     return Node(
         record.node_id,
@@ -82,7 +82,7 @@ def _partitions(
 
 
 def new_topic(record: TopicCreated, offset: Offset) -> Topic:
-    """The topic that the record at `offset` creates."""
+    """Return the topic that the record at `offset` creates."""
     return Topic(
         record.topic_id,
         record.name,
@@ -118,7 +118,7 @@ def _with_created(
 
 
 def replay(state: MetadataState, record: Record, offset: Offset) -> MetadataState:
-    """The state after a record; see StateMachine.replay."""
+    """Return the state after a record. See StateMachine.replay."""
     match record:
         case NodeRegistered():
             return _with_registration(state, record)
@@ -225,17 +225,17 @@ def _with_controllers(state: MetadataState, node_ids: tuple[NodeId, ...]) -> Met
     )
 
 
-# Where partitions live.
+# Placement of partitions.
 
 
 def reassigned_partition(
     partition: Partition, replicas: tuple[Replica, ...], offset: Offset
 ) -> Partition:
-    """The partition on its way to these replicas."""
+    """Return the partition with `replicas` as its desired placement."""
     every = (*partition.replicas, *partition.leaving)
     before = dict(zip(every, partition.placed_offsets, strict=True))
     placed = tuple(before.get(replica, offset) for replica in replicas)
-    if sorted(replicas) == sorted(partition.replicas):  # only the order is another
+    if sorted(replicas) == sorted(partition.replicas):  # only the order changes
         placed += partition.placed_offsets[len(replicas) :]
         return replace(partition, replicas=replicas, placed_offsets=placed)
     leaving = dict.fromkeys((*partition.leaving, *partition.replicas))
@@ -287,7 +287,7 @@ def _find(state: MetadataState, topic_id: int, number: int) -> Partition | None:
 
 
 def _with_partitions(state: MetadataState, changed: list[Partition]) -> MetadataState:
-    """Other versions of partitions that are there, each once."""
+    """Return the state with these existing partitions replaced. Each may occur only once."""
     topics, by_name = dict(state.topics), dict(state.topics_by_name)
     loads, moving = state.loads, dict(state.moving)
     by_topic: dict[int, dict[int, Partition]] = {}

@@ -1,14 +1,15 @@
-"""What the metadata is at one offset of group 0.
+"""Defines the state of the metadata at one offset of Raft group 0.
 
-Values are frozen; a change makes a new MetadataState that shares all it did not touch. What is
-copied per record is at most the shallow dicts of nodes or topics; measured with 10,000 topics a
-copy is below 0.1 ms, and with one topic of 10,000 partitions next to nothing.
+All values are immutable. A change creates a new MetadataState that shares everything it did not
+touch. A record copies at most the shallow dicts of nodes or topics. With 10,000 topics that takes
+less than 0.1 ms, and with one topic of 10,000 partitions almost nothing.
 
-Invariant: `topics` and `topics_by_name` hold the same Topic objects.
-Invariant: every topic id is below `next_topic_id` and every group id below `next_group_id`; an id
-below that no topic holds was deleted by a committed record, and is never given again.
-Invariant: `moving` holds the Partition objects of the topics whose `moving` is true.
-Invariant: `partition_count` and `loads` are what counting over all topics gives.
+Invariants:
+- `topics` and `topics_by_name` hold the same Topic objects.
+- Every topic id is below `next_topic_id`, and every group id is below `next_group_id`. A lower id
+  that no topic holds was deleted by a committed record, and is never reused.
+- `moving` holds exactly the topics' Partition objects whose `moving` is true.
+- `partition_count` and `loads` equal the result of counting over all topics.
 """
 
 from __future__ import annotations
@@ -23,30 +24,30 @@ from streamlog.model.cluster_version import FIRST
 from streamlog.model.settings.topic import TopicConfig
 
 RECENT_REQUESTS_MAX = 1_024
-"""A request is repeated within seconds; so many changes do not come in between."""
+"""How many request ids are remembered. Retries come within seconds, before this many changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class BootstrapRecord:
-    """The birth of the cluster: the same on every node, never changed."""
+    """Describes how the cluster was formed. It is the same on every node and never changes."""
 
     cluster_id: int
     """128 random bits, not 0."""
     membership: Membership
     """Voters of group 0 at its offset 0."""
     cluster_version: int = FIRST
-    """That it begins with."""
+    """The cluster version that the cluster began with."""
 
 
 class NodeCondition(IntEnum):
-    """What operators want of a node; the numbers are those of the wire form."""
+    """The service state that operators set for a node. The numbers are those of the wire format."""
 
     ACTIVE = 0
-    """Takes part."""
+    """The node is in normal service."""
     MAINTENANCE = 1
-    """Keeps its replicas, leads nothing that another can lead, gets no new replicas."""
+    """The node keeps its replicas, gets no new ones, and leads only what no other node can lead."""
     DRAINING = 2
-    """Gets no new replicas, and gives away those it has."""
+    """The node gets no new replicas, and its replicas are moved to other nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,60 +63,62 @@ class Node:
     metadata_replica_id: ReplicaId
     """Its replica of group 0."""
     controller: bool
-    """It shall vote on the metadata."""
+    """Whether the node is a desired voter of the metadata."""
     condition: NodeCondition = NodeCondition.ACTIVE
     replacement: NodeId = NodeId(0)
-    """While DRAINING: the node that shall take over all it has; 0: whichever suits best."""
+    """While DRAINING, the node that should take over its replicas, or 0 for the most suitable."""
     supported_version: int = FIRST
-    """Newest cluster version that its software knows."""
+    """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
     """Name and advertised address of each listener for clients besides the first one."""
 
     def address_at(self, listener: str) -> str:
-        """Where clients of that listener reach it; one that it lacks counts as its first one."""
+        """Return the node's address for a listener, or its first address if it lacks that one."""
         return dict(self.listeners).get(listener, self.address)
 
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """Where a partition shall live.
+    """The desired placement of a partition.
 
-    The group's own log decides who its members are; its leader brings them to what is said here,
-    and tells when that is done. Until then the partition is `moving`.
+    The log of the partition's Raft group determines its actual members. The group's leader changes
+    them to the desired ones and reports when that is done. Until then the partition is `moving`.
 
-    Invariant: `leaving` is empty unless `moving`; no replica is both in `replicas` and `leaving`;
-    every replica id ever given is below `next_replica_id`; a partition of version 0 is
-    `never_settled`.
+    Invariants:
+    - `leaving` is empty unless the partition is `moving`.
+    - No replica is in both `replicas` and `leaving`.
+    - Every replica id ever assigned is below `next_replica_id`.
+    - A partition of version 0 is `never_settled`.
     """
 
     topic_id: int
     number: int
     group_id: GroupId
     replicas: tuple[Replica, ...]
-    """Wanted; the first is the preferred leader."""
+    """The desired replicas. The first is the preferred leader."""
     placed_offsets: tuple[Offset, ...]
     """For each of `replicas`, then of `leaving`, the offset of the record that placed it."""
     next_replica_id: int
     version: int = 0
-    """Counts the changes of `replicas` as a set; the group's memberships carry it."""
+    """Counts the changes of `replicas` as a set. The group's memberships carry this version."""
     moving: bool = False
     leaving: tuple[Replica, ...] = ()
-    """Replicas that it had, and that are kept until the move is settled."""
+    """Former replicas, which are kept until the move is settled."""
     never_settled: bool = True
-    """No change of its replicas was completed yet, so that maybe nobody has a log to learn from."""
+    """Whether no move has completed yet, in which case no replica may have a log to copy from."""
 
     @property
     def preferred_leader(self) -> NodeId:
-        """Node that shall lead when nothing speaks against it."""
+        """The node that should lead whenever it can."""
         return self.replicas[0].node_id
 
     @property
     def node_ids(self) -> tuple[NodeId, ...]:
-        """Nodes of the wanted replicas, the preferred leader first."""
+        """The nodes of the desired replicas, with the preferred leader first."""
         return tuple(replica.node_id for replica in self.replicas)
 
     def replica_on(self, node_id: NodeId) -> Replica | None:
-        """The wanted replica on a node, or None."""
+        """Return the desired replica on a node, or None."""
         for replica in self.replicas:
             if replica.node_id == node_id:
                 return replica
@@ -123,18 +126,21 @@ class Partition:
 
     @property
     def renewed(self) -> tuple[Replica, ...]:
-        """Replicas that their node lost: another one shall be in their place there."""
+        """Leaving replicas that their node has lost, and that are replaced on the same node."""
         places = [(each.node_id, each.directory_id) for each in self.replicas]
         return tuple(each for each in self.leaving if (each.node_id, each.directory_id) in places)
 
     def membership(self) -> Membership:
-        """What the group shall come to."""
+        """Return the desired membership of the partition's Raft group."""
         return Membership(tuple(sorted(self.replicas)), version=self.version)
 
     def initial_membership(self, replica: Replica) -> Membership | None:
-        """The membership that a replica is born with, as of offset 0: the initial members', or,
-        when it came later, that of a learner of all others. None: it must not be born, because
-        there is nobody to learn from, and it would take its blank log for the partition's."""
+        """Return the membership, as of offset 0, with which a replica must be created.
+
+        An initial member starts with all initial members as voters. A later replica starts as a
+        learner, with all others as voters. Return None if the replica must not be created: it has
+        nobody to copy from, and would mistake its blank log for the partition's.
+        """
         if self.is_initial_member(replica):
             return Membership(tuple(sorted(self.initial_members)))
         every = (*self.replicas, *self.leaving)
@@ -143,8 +149,11 @@ class Partition:
 
     @property
     def initial_members(self) -> tuple[Replica, ...]:
-        """Replicas that came with the partition, who begin its log; empty once a change was
-        completed. Until then all of them are here, wanted or leaving."""
+        """The replicas that were placed with the partition and begin its log.
+
+        This is empty once a move has completed. Until then, all of them are still desired or
+        leaving.
+        """
         if not self.never_settled:
             return ()
         first = min(self.placed_offsets)
@@ -156,12 +165,11 @@ class Partition:
         )
 
     def is_initial_member(self, replica: Replica) -> bool:
-        """It begins the log with the others of `initial_members`, even when it is leaving
-        already."""
+        """Return whether the replica is one of `initial_members`, even if it is already leaving."""
         return replica in self.initial_members
 
     def placed_offset(self, replica: Replica) -> Offset:
-        """Offset of the record that placed a replica, wanted or leaving."""
+        """Return the offset of the record that placed a desired or leaving replica."""
         every = (*self.replicas, *self.leaving)
         return self.placed_offsets[every.index(replica)]
 
@@ -183,11 +191,11 @@ class Topic:
     partitions: tuple[Partition, ...]
     config: TopicConfig
     overrides: tuple[tuple[str, str], ...]
-    """Settings as they were given, by key: also those this version does not know."""
+    """The overridden settings by key, including those that this release does not know."""
     routing_epoch: int
     """Counts the changes of the number of partitions, from 1."""
     request_id: int
-    """The request that created it, so that its repetition is recognised."""
+    """The id of the request that created the topic, by which a retry is recognised."""
     creator: str = ""
     """The user who created it. Empty without a login, and for topics of an older release."""
     created_partitions: tuple[CreatedPartitions, ...] = ()
@@ -204,7 +212,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class MetadataState:
-    """Everything; see the module's invariants."""
+    """The complete metadata of a cluster. The module's docstring lists its invariants."""
 
     bootstrap_record: BootstrapRecord
     next_metadata_replica_id: int
@@ -216,35 +224,38 @@ class MetadataState:
     next_producer_id: int = 0
     partition_count: int = 0
     recent_requests: tuple[int, ...] = ()
-    """Requests of the newest changes, oldest first; at most RECENT_REQUESTS_MAX."""
+    """The request ids of the newest changes, oldest first. There are at most RECENT_REQUESTS_MAX.
+    """
     loads: Mapping[NodeId, Load] = field(default_factory=dict)
-    """What each node holds of all topics; nodes that hold nothing are left out."""
+    """Each node's load over all topics. Nodes without replicas are left out."""
     controllers: tuple[NodeId, ...] = ()
-    """Nodes that shall vote on the metadata, ascending."""
+    """The desired voters of the metadata, in ascending order."""
     members_version: int = 0
-    """Counts the changes of who shall be a member of group 0; its memberships carry it."""
+    """Counts the changes to the desired members of group 0. Its memberships carry this version."""
     removed_nodes: frozenset[NodeId] = frozenset()
-    """Ids that were removed and never come back; looked up only."""
+    """The ids of removed nodes, which are never reused. The set is for lookups, not iteration."""
     moving: Mapping[GroupId, Partition] = field(default_factory=dict)
     """Partitions that are moving."""
     cluster_version: int = FIRST
-    """What all nodes may use; see `streamlog.model.cluster_version`."""
+    """Determines the features that nodes may use. See `streamlog.model.cluster_version`."""
     access: Mapping[str, AccessEntry] = field(default_factory=dict)
     """Users, API keys, members of roles, ACLs and quotas, by their keys."""
     decoy_key: bytes = field(default=b"", repr=False)
-    """From it all nodes make the same salt for an unknown user; empty: `access` was never changed."""
+    """The key from which all nodes derive the same salt for an unknown user. It is empty if
+    `access` was never changed.
+    """
 
     @property
     def newest_version(self) -> int:
-        """That all registered nodes know."""
+        """The newest cluster version that all registered nodes support."""
         return min((node.supported_version for node in self.nodes.values()), default=FIRST)
 
     def dead_nodes(self, live: Collection[NodeId]) -> tuple[NodeId, ...]:
-        """Registered nodes that are not among those that are heard of, ascending."""
+        """Return the registered nodes that are not in `live`, in ascending order."""
         return tuple(node_id for node_id in sorted(self.nodes) if node_id not in live)
 
     def node_groups(self, node_id: NodeId) -> list[Partition]:
-        """Partitions that have a replica on the node, wanted or leaving."""
+        """Return the partitions that have a desired or leaving replica on the node."""
         return [
             partition
             for topic in self.topics.values()
@@ -256,7 +267,7 @@ class MetadataState:
 
 
 def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:
-    """The state of an empty log of the cluster."""
+    """Return the state of a cluster whose metadata log is empty."""
     voters = bootstrap_record.membership.voters
     return MetadataState(
         bootstrap_record,
@@ -269,7 +280,7 @@ def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:
 def changed_loads(
     before: Mapping[NodeId, Load], partitions: Iterable[Partition], sign: int = 1
 ) -> dict[NodeId, Load]:
-    """Loads with these partitions more (`sign` 1) or fewer (-1)."""
+    """Return the loads with these partitions added (`sign` 1) or subtracted (`sign` -1)."""
     replicas: dict[NodeId, int] = {}
     leaders: dict[NodeId, int] = {}
     for partition in partitions:

@@ -1,4 +1,4 @@
-"""Lists of users, API keys, roles, ACLs and quotas to and from their messages."""
+"""Converts users, API keys, roles, ACLs and quotas to and from protobuf messages."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from streamlog.v1 import access_service_pb2 as pb
 
 
 def entries_to_proto(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:
-    """In their order."""
+    """Convert entries to messages, in the same order."""
     return [access_entry_to_proto(entry) for entry in entries]
 
 
 def entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
-    """Raises ValueError for what this version does not know: to skip it might drop a denial."""
+    """Convert messages to entries.
+
+    Raises ValueError for an unknown kind of entry, because skipping it might drop a denial.
+    """
     entries = []
     for message in messages:
         if (entry := access_entry_from_proto(message)) is None:
@@ -25,10 +28,10 @@ def entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry,
 
 
 def by_key_to_proto(entries: Mapping[str, AccessEntry]) -> list[pb.AccessEntry]:
-    """Ascending by key."""
+    """Convert a mapping of entries to messages, sorted by key."""
     return entries_to_proto(entries[key] for key in sorted(entries))
 
 
 def by_key_from_proto(messages: Iterable[pb.AccessEntry]) -> dict[str, AccessEntry]:
-    """The inverse."""
+    """Convert messages to a mapping of entries by key."""
     return {entry.key: entry for entry in entries_from_proto(messages)}

@@ -1,4 +1,4 @@
-"""Reads topics that earlier versions may have written, who left some fields of partitions out."""
+"""Reads stored topics, and fills in the partition fields that earlier releases did not write."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from streamlog.model.settings.topic import TopicConfig
 
 
 def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
-    """With the settings that this version knows."""
+    """Convert a message to a topic, whose `config` has the settings that this release knows."""
     overrides = tuple((each.key, each.value) for each in message.overrides)
     return Topic(
         message.topic_id,
@@ -32,7 +32,7 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
 
 
 def partition_from_proto(topic_id: int, number: int, message: pb.PartitionPlacement) -> Partition:
-    """The partition of a topic with this number."""
+    """Convert a message to the partition with this topic id and number."""
     replicas = tuple(map(replica_from_proto, message.replicas))
     return Partition(
         topic_id,

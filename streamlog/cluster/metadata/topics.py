@@ -1,4 +1,4 @@
-"""Decides about topics: creation, settings, more partitions, deletion."""
+"""Decides the commands that create, alter, grow and delete topics."""
 
 from __future__ import annotations
 
@@ -41,8 +41,11 @@ _NOWHERE = Offset(0)
 
 
 def find_topic(state: MetadataState, name: str, request_id: int = 0) -> Topic:
-    """The topic that a request is about. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, and for a
-    repeated request that had its effect on a topic that is gone since, METADATA_OUTCOME_UNKNOWN."""
+    """Return the topic that a request names. Raises UNKNOWN_TOPIC or INVALID_TOPIC_NAME.
+
+    Raises METADATA_OUTCOME_UNKNOWN for a retry of an executed request whose topic has since been
+    deleted.
+    """
     topic = state.topics_by_name.get(name)
     if topic is None:
         _check_not_undone(state, name, request_id)
@@ -52,7 +55,7 @@ def find_topic(state: MetadataState, name: str, request_id: int = 0) -> Topic:
 
 
 def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]:
-    """Answers with the topic."""
+    """Decide the creation of a topic, and respond with the topic."""
     check_topic_name(command.name)
     present = state.topics_by_name.get(command.name)
     if present is not None:
@@ -84,7 +87,7 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
 
 
 def alter_topic(state: MetadataState, command: AlterTopic) -> Decision[Record]:
-    """Answers with the topic as altered."""
+    """Decide a change of settings, and respond with the altered topic."""
     topic = find_topic(state, command.name, command.request_id)
     if was_done(state, command.request_id):
         return Decision((), topic)
@@ -96,7 +99,7 @@ def alter_topic(state: MetadataState, command: AlterTopic) -> Decision[Record]:
 
 
 def add_partitions(state: MetadataState, command: AddPartitions) -> Decision[Record]:
-    """Answers with the topic as grown."""
+    """Decide the addition of partitions, and respond with the grown topic."""
     topic = find_topic(state, command.name, command.request_id)
     if was_done(state, command.request_id):
         return Decision((), topic)
@@ -114,7 +117,7 @@ def add_partitions(state: MetadataState, command: AddPartitions) -> Decision[Rec
 
 
 def delete_topic(state: MetadataState, command: DeleteTopic) -> Decision[Record]:
-    """Answers with nothing."""
+    """Decide the deletion of a topic. The response is None."""
     if was_done(state, command.request_id):
         return Decision((), None)
     topic = find_topic(state, command.name)
@@ -153,8 +156,11 @@ def _check_room_for_partitions(state: MetadataState, user: str, wanted: int, pre
 
 
 def _check_not_undone(state: MetadataState, name: str, request_id: int) -> None:
-    """A request that was carried out once and comes again after somebody deleted its topic is
-    neither refused (it had its effect, and others may have seen it) nor carried out again."""
+    """Raise METADATA_OUTCOME_UNKNOWN for a retry of an executed request whose topic was deleted.
+
+    The request cannot be refused, because it took effect and others may have seen that. It must not
+    be executed again either.
+    """
     if was_done(state, request_id):
         raise StreamlogError(
             Reason.METADATA_OUTCOME_UNKNOWN,
@@ -163,8 +169,10 @@ def _check_not_undone(state: MetadataState, name: str, request_id: int) -> None:
 
 
 def _check_nodes(state: MetadataState, replication_factor: int, dead: Collection[NodeId]) -> None:
-    """There are nodes for the replicas, and enough of them live that each partition gets a leader.
-    Raises INVALID_REPLICATION_FACTOR."""
+    """Raise INVALID_REPLICATION_FACTOR unless there are enough nodes for the replicas.
+
+    Enough of them must also be alive for each partition to elect a leader.
+    """
     able = hosts(state)
     check_replication_factor(replication_factor, len(able))
     live = sum(node.node_id not in dead for node in able)
@@ -193,8 +201,11 @@ def _place(
     replication_factor: int,
     command: CreateTopic | AddPartitions,
 ) -> tuple[Placed, ...]:
-    """Place the new partitions, with group ids from the next one on. Nodes in maintenance, and
-    then those that seem dead, get replicas only where the others do not suffice."""
+    """Place the new partitions, and assign them the next group ids.
+
+    Nodes in maintenance, and after them nodes that appear dead, get replicas only if the others do
+    not suffice.
+    """
     numbers = range(len(topic.partitions) if topic else 0, command.partition_count)
     dead = command.avoided_nodes
     nodes = candidates(state, topic, in_service(state, dead))
@@ -203,7 +214,7 @@ def _place(
             replace(each, reserve=2 if each.node_id in dead else int(each not in nodes))
             for each in candidates(state, topic, hosts(state))
         ]
-    # Replicas of one node are equal in all partitions: one object serves them all.
+    # Equal replicas in different partitions share one object.
     made: dict[tuple[int, NodeId], Replica] = {}
     placed: list[Placed] = []
     if command.assignments:

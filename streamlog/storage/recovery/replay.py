@@ -151,7 +151,7 @@ class GroupReplay:
         return self.pieces[-1].kept_end if self.pieces else self.trusted
 
     def damaged(self, reason: str) -> None:
-        """Note why the group can not be recovered from this node alone."""
+        """Note why the group cannot be recovered from this node alone."""
         if self.damage is None:
             self.damage = reason
 

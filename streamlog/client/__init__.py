@@ -1,4 +1,12 @@
-"""The Python client: producer, consumer, consumer groups, administration."""
+"""The asyncio client for streamlog: producers, consumers, queues and administration.
+
+Start with `Client`, which creates the other objects and shares its connections with them.
+`streamlog.client.sync` has blocking classes with the same names, for scripts and threads.
+
+An argument whose name ends in `_ms` takes milliseconds. If it is a duration, it also takes a
+timedelta. Failures in the cluster or the network raise a subclass of `ClientError`. An invalid
+argument raises TypeError or ValueError.
+"""
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
@@ -232,8 +240,9 @@ _LOADED_LATE: Final = (
     ".reading",
     ".client",
 )
-"""Modules that a program with a producer or a consumer does without, and so does a node. They are
-loaded when one of their names is first asked for."""
+"""Modules that are imported when one of their names is first used. A node, or a program with only a
+producer or a consumer, never needs them.
+"""
 
 if not TYPE_CHECKING:
 

@@ -1,13 +1,4 @@
-"""One connection and one configuration for everything that a program does with a cluster.
-
-    async with Client("127.0.0.1:9092") as client:
-        producer = client.producer()
-        await producer.send("orders", b"value")
-        async for record in client.read("orders"):
-            print(record.value)
-
-The classes that it makes may be made by themselves as well; then each has connections of its own.
-"""
+"""`Client`, which creates producers, consumers, queues and admins that share its connections."""
 
 from __future__ import annotations
 
@@ -47,17 +38,36 @@ MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue)
 
 
 class Client(ScheduleOperations):
-    """Where producers, consumers, administration and readings come from; an asynchronous context
-    manager, whose end closes all of them.
+    """The entry point to a cluster, with one set of connections and settings.
+
+    A client creates producers, consumers, queues, admins and readings. It also schedules records
+    and sends requests. Use it as an asynchronous context manager: leaving the block closes
+    everything that it created. You can also construct those classes directly, and then each has its
+    own connections.
 
     Args:
-        bootstrap: "host:port,host:port" of some nodes; the others are found through them.
-        client_id: For the nodes' logs.
-        policy: How long calls are tried.
-        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
-        environment: Transport, clock and randomness; default: the real ones.
+        bootstrap: The addresses of one or more nodes, as "host:port,host:port" or as a list. The
+            client discovers the other nodes through them.
+        client_id: A name for this client in the nodes' logs.
+        policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
+        security: The TLS and login settings. By default they are read from environment variables
+            such as `STREAMLOG_CA_FILE`.
+        environment: A replacement for the network, the clock and the random numbers, for tests and
+            simulations. Applications leave it out.
 
-    Raises ValueError for a bootstrap that names no node.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: `bootstrap` is empty, or an address is not "host:port".
+
+    Example:
+        ```python
+        from streamlog.client import Client
+
+        async with Client("127.0.0.1:9092") as client:
+            await client.producer().send("orders", b"first order")
+            async for record in client.read("orders"):
+                print(record.offset, record.value)
+        ```
     """
 
     def __init__(
@@ -78,7 +88,7 @@ class Client(ScheduleOperations):
             "policy": call_policy(policy),
             "environment": replace(environment, connector=self._channels),
         }
-        """What all that it makes have in common."""
+        """The keyword arguments that this client passes to every object that it creates."""
         self._clock = environment.clock
         self._made: WeakSet[Producer | Consumer | Admin | Queue] = WeakSet()
         self._requests = Requests(proxy(self), environment)
@@ -88,15 +98,37 @@ class Client(ScheduleOperations):
         self._closed = False
 
     def producer(self, **options: Any) -> Producer:
-        """A producer; `options` as of `Producer`."""
+        """Create a producer that uses this client's connections.
+
+        Args:
+            **options: Keyword arguments of `Producer`, such as `linger_ms`.
+
+        Returns:
+            A new producer. Closing the client closes it.
+        """
         return self._make(Producer, options)
 
     def consumer(self, **options: Any) -> Consumer:
-        """A consumer, to be entered (`async with`); `options` as of `Consumer`."""
+        """Create a consumer that uses this client's connections.
+
+        Args:
+            **options: Keyword arguments of `Consumer`, such as `group` and `topics`.
+
+        Returns:
+            A new consumer. Enter it as a context manager before you read from it.
+        """
         return self._make(Consumer, options)
 
     def queue(self, name: str, **options: Any) -> Queue:
-        """Return the queue with this `name`, to send or receive. `options` are those of `Queue`."""
+        """Create an object that sends to and receives from an existing queue.
+
+        Args:
+            name: The name of the queue.
+            **options: Keyword arguments of `Queue`, such as `prefetch`.
+
+        Returns:
+            A new `Queue` object. Closing the client closes it.
+        """
         queue = self._make(Queue, {"name": name, **options})
         self._share_sending(queue, options)
         return queue
@@ -115,16 +147,33 @@ class Client(ScheduleOperations):
         headers: Headers | None = None,
         timeout: Duration = 10,
     ) -> ConsumerRecord:
-        """Send a request to the servers of a topic, and return the first reply.
+        """Send a request to the servers of a topic, and wait for the first reply.
 
         Args:
-            topic: The topic that the servers were started on.
+            topic: The topic that was passed to `serve`.
             value: The content of the request.
             key: The key of the request.
-            headers: Names and values (bytes or None) for the handler, as pairs or a dict.
-            timeout: Seconds or a timedelta. The request expires after this time.
+            headers: Headers for the handler, as a dict or as (name, value) pairs.
+            timeout: How long to wait, as seconds (default 10) or a timedelta. The request expires
+                after this time.
 
-        Raises RequestFailed if the handler raised, TimeoutError if no reply came, and ClientError.
+        Returns:
+            The reply. Its `value` is what the handler returned.
+
+        Raises:
+            RequestFailed: The handler raised an exception.
+            TimeoutError: No reply arrived in time.
+            TopicUnknown: No server has ever been started for the topic.
+
+        Example:
+            ```python
+            def quote(request):
+                return b"price of " + request.value
+
+            async with client.serve("prices", quote):
+                reply = await client.request("prices", b"tea", timeout=5)
+                print(reply.value)
+            ```
         """
         return await self._requests.one(topic, value, key, headers, timeout)
 
@@ -138,11 +187,26 @@ class Client(ScheduleOperations):
         replies: int = 1_000,
         timeout: Duration = 10,
     ) -> list[ConsumerRecord]:
-        """Send a request, and return one reply from each queue that serves the topic.
+        """Send a request, and collect one reply from each queue that serves the topic.
 
-        `topic`, `value`, `key` and `headers` are those of `request`. The call returns when it has
-        the number of `replies`, or when the `timeout` is over. A reply's key names its queue. If the
-        handler raised, the reply has the header "streamlog.error".
+        The call returns as soon as it has the requested number of replies, or when the timeout
+        ends.
+
+        Args:
+            topic: The topic that was passed to `serve`.
+            value: The content of the request.
+            key: The key of the request.
+            headers: Headers for the handlers, as a dict or as (name, value) pairs.
+            replies: The number of replies to wait for, 1 to 1,000 (the default).
+            timeout: How long to wait, as seconds (default 10) or a timedelta.
+
+        Returns:
+            The replies that arrived in time, which may be none. The key of a reply is the name of
+                its queue. If a handler raised, its reply has the header "streamlog.error".
+
+        Raises:
+            TimeoutError: The cluster did not acknowledge the request itself in time.
+            TopicUnknown: No server has ever been started for the topic.
         """
         return await self._requests.gather(topic, value, key, headers, replies, timeout)
 
@@ -154,13 +218,30 @@ class Client(ScheduleOperations):
         queue: str = "",
         concurrency: int = 16,
     ) -> Server:
-        """A server to be entered. It answers requests to a `topic` with the bytes that the `handler`
-        returns, `concurrency` at a time. Servers of one `queue` (default: TOPIC.servers) share the
-        requests. Topics and queue are made where they are missing."""
+        """Create a server that answers the requests sent to a topic.
+
+        The server runs while it is entered as a context manager. On entry it creates the topic, the
+        topic TOPIC.replies and the queue, if they are missing. `request` has an example.
+
+        Args:
+            topic: The topic that receives the requests.
+            handler: A function or coroutine function that takes the request as a `Message` and
+                returns the reply as bytes or None. If it raises, the requester gets RequestFailed.
+            queue: The queue that distributes the requests. Servers that use the same queue share
+                the work. The default is TOPIC.servers.
+            concurrency: The number of requests handled at a time, 1 to 10,000 (default 16).
+
+        Returns:
+            The server. Its `wait` method waits until it ends.
+        """
         return Server(self, topic, handler, queue, concurrency)
 
     def admin(self) -> Admin:
-        """Administration."""
+        """Create an `Admin` that uses this client's connections.
+
+        Returns:
+            A new admin. Closing the client closes it.
+        """
         return self._make(Admin, {})
 
     def read(
@@ -173,27 +254,56 @@ class Client(ScheduleOperations):
         end: Place = "now",
         **options: Any,
     ) -> Reading:
-        """Read what there is, and stop: iterate over the result.
+        """Return an iterator over existing records. It does not wait for new ones.
+
+        No consumer group is involved, and nothing is committed. The cluster is first contacted when
+        the iteration begins.
 
         Args:
-            topics: One name, or several.
-            pattern: Besides, the topics whose whole names match this regular expression.
-            partitions: Numbers, of each topic; None: all.
-            start: "earliest", an offset, a datetime with a time zone, or a timedelta (so long ago).
-            end: The same, or "now": what is there when the reading begins. It is exclusive.
-            options: As of `Consumer`: `value_deserializer`, `prefetch_bytes` …
+            topics: The name of a topic, or several names.
+            pattern: A regular expression. Topics whose whole name matches it are read too, except
+                for internal topics.
+            partitions: The partition numbers to read in each topic. By default all are read.
+            start: Where to start. Give "earliest" (the default), an offset, a datetime with a time
+                zone, or a timedelta that means this long ago.
+            end: Where to stop, exclusively, in the same forms. The default, "now", is the end of
+                each partition when the iteration begins.
+            **options: Keyword arguments of `Consumer`, such as `value_deserializer`. `group` is not
+                allowed.
 
-        Raises TypeError, ValueError; the iteration raises ClientError.
+        Returns:
+            A `Reading`, which yields records or converts them to Apache Arrow.
+
+        Raises:
+            TypeError: An argument has the wrong type.
+            ValueError: Neither topics nor a pattern are given, or an argument is invalid.
+
+        Example:
+            ```python
+            from datetime import timedelta
+
+            async for record in client.read("orders", start=timedelta(hours=1)):
+                print(record.key, record.value)
+            ```
         """
         wanted = what_to_read(topics, pattern, partitions, start, end)
         return self._reading(wanted, {"below_start": "earliest", **options})
 
     def read_splits(self, splits: Split | Iterable[Split], **options: Any) -> Reading:
-        """Read one or several `splits` that `Reading.splits` made, in any process; `options` as of
-        `read`.
+        """Return an iterator over the records of splits, which may come from another process.
 
-        Raises TypeError, ValueError. The iteration raises ClientError: OffsetOutOfRange when
-        records of a split were deleted since, TopicUnknown when its topic was.
+        The iteration raises OffsetOutOfRange if records of a split have been deleted since it was
+        made, and TopicUnknown if its topic has.
+
+        Args:
+            splits: One or more of the splits that `Reading.splits` returned.
+            **options: Keyword arguments of `Consumer`. `group` is not allowed.
+
+        Returns:
+            A `Reading` of exactly these offset ranges.
+
+        Raises:
+            TypeError: An element of `splits` is not a `Split`.
         """
         return self._reading(checked_splits(splits), options)
 
@@ -226,16 +336,19 @@ class Client(ScheduleOperations):
         return [each for each in self._made if isinstance(each, Queue)]
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
-        """Close everything that this client has made, and then the connections.
+        """Close everything that this client has created, and then its connections.
 
         Queue workers and servers shut down first, so that their running handlers can still use the
-        client. Producers are closed last. A handler that calls this does not wait for it.
+        client. Producers are closed last. If a handler calls this method, the call returns at once
+        and the client closes in the background.
 
         Args:
             timeout_ms: How long to wait for running handlers, and then for each producer, as
                 milliseconds or a timedelta. By default, handlers take as long as they need.
 
-        Raises the first error, such as RecordsLost, after everything is closed.
+        Raises:
+            ClientError: The first error that occurred, such as RecordsLost. It is raised after
+                everything is closed.
         """
         timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)

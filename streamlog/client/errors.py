@@ -1,10 +1,7 @@
-"""The one tree of errors that the client raises.
+"""The client's exceptions, and the functions that create them from a node's answers.
 
-Every error carries what a program needs to decide: `reason` (stable name), `code` (canonical
-status), `retriable` (the same call may succeed later), `indefinite` (it may have taken effect
-all the same), `fatal` (the object that raised it must be closed), `metadata` (values).
-Errors of a node come from two places with the same content: `streamlog.v1.Error` inside
-streams, and google.rpc.Status in the trailer of a failed unary call.
+A node reports errors in two forms with the same content: `streamlog.v1.Error` inside streams, and
+`google.rpc.Status` in the trailer of a failed unary call.
 """
 
 from __future__ import annotations
@@ -35,10 +32,34 @@ CANCELLED, UNKNOWN = 1, 2
 
 
 class ClientError(Exception):
-    """Anything that went wrong, with its reason and what may be done about it."""
+    """The base class of all errors that come from the cluster, the network or the client's state.
+
+    The client retries temporary failures by itself, and raises only when a timeout ends or a retry
+    would be unsafe. Errors without a subclass of their own differ in their `reason`.
+
+    Attributes:
+        message: A description for people. Its wording may change between releases.
+        reason: A stable name such as "UNKNOWN_TOPIC". It is empty for some errors that the client
+            detects itself.
+        code: The gRPC status code, as a number.
+        metadata: Details of the error, as strings by name.
+        retriable: Whether the same call may succeed later.
+        indefinite: Whether the call may have taken effect although it failed.
+        retry_after_ms: How long the node asks the client to wait before a retry, or 0.
+        fatal: Whether the object that raised the error is unusable and must be closed.
+
+    Example:
+        ```python
+        from streamlog.client import ClientError
+
+        try:
+            await producer.send("no-such-topic", b"value")
+        except ClientError as error:
+            print(error.reason, error.retriable, error.indefinite)
+        ```
+    """
 
     fatal: bool = False
-    """By its class, or because of where it was met."""
 
     def __init__(
         self,
@@ -61,16 +82,16 @@ class ClientError(Exception):
         super().__init__(f"{reason}: {message}" if reason else message)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Copied and pickled as it is: a pool of processes hands on what its workers raise."""
+        """Support copying and pickling, so that a process pool can pass the error on."""
         return copyreg.__newobj__, (type(self), *self.args), self.__dict__  # type: ignore[attr-defined]
 
 
 class ConnectionLost(ClientError):
-    """No answer came from a node: it is down, unreachable, or the call was cut."""
+    """A node did not answer because it is down or unreachable, or the call was interrupted."""
 
 
 class TlsFailed(ConnectionLost):
-    """A certificate is not trusted, or one side speaks TLS and the other does not."""
+    """The TLS handshake failed: a certificate is not trusted, or only one side uses TLS."""
 
 
 class AuthenticationFailed(ClientError):
@@ -78,50 +99,64 @@ class AuthenticationFailed(ClientError):
 
 
 class PermissionDenied(ClientError):
-    """The user may not do this; metadata: principal, operation, resource_type, name."""
+    """The user lacks a permission.
+
+    `metadata` names it with the keys "principal", "operation", "resource_type" and "name".
+    """
 
 
 class VersionNotSupported(ClientError):
-    """The client and the node share no protocol version."""
+    """The client and the node have no protocol version in common. This error is fatal."""
 
     fatal = True
 
 
 class TopicUnknown(ClientError):
-    """No topic of this name, or no such partition in it."""
+    """The topic does not exist, or it has no such partition."""
 
 
 class TopicExists(ClientError):
-    """A topic of this name exists already."""
+    """A topic with this name already exists."""
 
 
 class NotLeader(ClientError):
-    """Another node leads the partition; the client follows by itself."""
+    """The node does not lead the partition. The client normally finds the leader and retries."""
 
 
 class RecordRejected(ClientError):
-    """What was sent is wrong in itself: too large, malformed, or out of a range."""
+    """A record or batch was refused because it is too large, malformed or out of range."""
 
 
 class ConditionFailed(ClientError):
-    """A conditional append met another end of the partition; metadata: end_offset."""
+    """A conditional append stored nothing, because the partition does not end where expected.
+
+    `metadata["end_offset"]` is the actual end.
+    """
 
 
 class SequenceBroken(ClientError):
-    """An earlier batch of this producer was lost, so that this one can not be placed after it.
+    """A batch cannot be stored in order, because an earlier batch of this producer was lost.
 
-    Not stored, unless `indefinite`. The producer goes on with a new identity.
+    The batch was not stored, unless `indefinite` is set. The producer continues with a new producer
+    id.
     """
 
 
 class DeliveryTimedOut(ClientError):
-    """No acknowledgement within `delivery_timeout_ms`; `indefinite` once it had been sent."""
+    """A record was not acknowledged within `delivery_timeout_ms`.
+
+    `indefinite` is set if the record had been sent, and so may have been stored.
+    """
 
 
 class RecordsLost(ClientError):
-    """Records sent without a callback were not stored, or may not have been.
+    """Records that were sent without a callback failed, and may not have been stored.
 
-    `records` is their number, `first_error` why the first batch of them failed.
+    `Producer.flush` and `Producer.close` raise this error.
+
+    Attributes:
+        records: The number of records that failed.
+        first_error: The error of the first batch that failed.
     """
 
     def __init__(self, records: int, first_error: ClientError) -> None:
@@ -138,48 +173,59 @@ class RecordsLost(ClientError):
 
 
 class OffsetOutOfRange(ClientError):
-    """The position is outside the log; metadata: log_start_offset, high_watermark, and, when a
-    consumer met it, topic and partition: seek there to go on."""
+    """An offset is before the start of the partition or after its end.
+
+    `metadata` has the valid range in "log_start_offset" and "high_watermark". If a consumer raised
+    the error, it also has "topic" and "partition". Seek to a valid offset to continue.
+    """
 
 
 class DataCorrupt(ClientError):
-    """Records fail their checksum or are no batch, repeatedly: on their way, or where they are stored."""
+    """Records repeatedly failed their checksum or could not be parsed, in transit or on disk."""
 
 
 class NotReady(ClientError):
-    """Nothing was sent: `await producer.room()`, then send the record again."""
+    """The producer did not accept a record. Await `Producer.room`, and send the record again."""
 
 
 class BufferFull(NotReady):
-    """`buffer_bytes` of records wait to be acknowledged."""
+    """The producer's buffer is full of unacknowledged records, or too many commits are pending."""
 
 
 class TopicNotLoaded(NotReady):
-    """Not raised any more: records wait for the partitions of their topic."""
+    """Is never raised, and exists for compatibility. Records wait for their topic's metadata."""
 
 
 class ClientClosed(ClientError):
-    """The producer, consumer or admin was closed."""
+    """The object was used after it had been closed. This error is fatal."""
 
     fatal = True
 
 
 class WrongUse(ClientError):
-    """Used from another thread, event loop or process than the one it belongs to; or a consumer was
-    to wait for ever for records of nothing."""
+    """The program used the client incorrectly.
+
+    For example, it used an object from another thread, event loop or process than the one that owns
+    it, or it waited forever on a consumer that has no partitions.
+    """
 
     def __init__(self, message: str) -> None:
         super().__init__(message, code=FAILED_PRECONDITION)
 
 
 class PositionUnknown(ClientError):
-    """A partition was assigned without a place to begin, and the policy for that is "error"."""
+    """A partition has no start position, and the consumer's `no_position` is "error"."""
 
 
 class RecordUndecodable(ClientError):
-    """A deserializer failed; the position stays at the record: seek past it to go on.
+    """A record could not be deserialized. The deserializer's exception is the `__cause__`.
 
-    `topic`, `partition` and `offset` say which record; the deserializer's error is the cause.
+    The consumer's position stays at the record. Seek to `offset + 1` to skip it.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        offset: The offset of the record.
     """
 
     def __init__(self, topic: str, partition: int, offset: int, part: str) -> None:
@@ -192,11 +238,11 @@ class RecordUndecodable(ClientError):
 
 
 class QueueUnknown(ClientError):
-    """There is no queue of this name."""
+    """The queue does not exist."""
 
 
 class QueueExists(ClientError):
-    """A queue of this name exists, with another definition."""
+    """A queue with this name already exists and has a different definition."""
 
 
 class FinalError(Exception):
@@ -221,23 +267,29 @@ class RequestFailed(ClientError):
 
 
 class GroupUnknown(ClientError):
-    """There is no consumer group of this name."""
+    """The consumer group does not exist."""
 
 
 class GroupInUse(ClientError):
-    """The consumer group has members, or they read the topic; metadata says how many."""
+    """The consumer group has members, or members that read the topic. `metadata` counts them."""
 
 
 class MembershipRefused(ClientError):
-    """The coordinator does not take the consumer into the group as it is: an illegal name, an
-    unknown assignor, a bad pattern, an instance id that another consumer has, a full group."""
+    """The coordinator refused to admit the consumer to its consumer group.
+
+    `reason` gives the cause, such as an invalid group name or pattern, an unknown assignor, an
+    instance id that is in use, or a full group.
+    """
 
 
 class CommitRefused(ClientError):
-    """Positions were not committed, none of the request: the partitions belong to somebody else by
-    now (reason STALE_MEMBER_EPOCH or UNKNOWN_MEMBER), or the request is wrong in itself.
+    """A commit was refused, and none of its offsets were stored.
 
-    `partitions` are those that it was refused for.
+    Either the partitions now belong to another member (the reason is STALE_MEMBER_EPOCH or
+    UNKNOWN_MEMBER), or the request is invalid.
+
+    Attributes:
+        partitions: The partitions for which the commit was refused.
     """
 
     def __init__(
@@ -265,7 +317,7 @@ class CommitRefused(ClientError):
 
 
 class ClientDefect(ClientError):
-    """The client itself failed: a defect; everything that waited fails with it."""
+    """A bug in the client ended one of its tasks. All waiting calls fail with this error."""
 
     fatal = True
 
@@ -311,7 +363,7 @@ _BY_REASON: Mapping[str, type[ClientError]] = {
 
 
 def from_wire(error: Error) -> ClientError:
-    """The error of one request of a stream."""
+    """Convert the error of one request in a stream to an exception."""
     return _BY_REASON.get(error.reason, ClientError)(
         error.message,
         reason=error.reason,
@@ -324,9 +376,9 @@ def from_wire(error: Error) -> ClientError:
 
 
 def from_transport(error: TransportError, address: str) -> ClientError:
-    """The error of a failed call: by its details when it has them, else by its code.
+    """Convert a failed call to an exception, using its status details or else its code.
 
-    Without details the call may or may not have taken effect; the code alone can not tell.
+    A call without details may have taken effect, because the code alone does not say.
     """
     details = status_details.decode(error.details)
     sent = not isinstance(error, NotSent)
@@ -352,7 +404,7 @@ def from_transport(error: TransportError, address: str) -> ClientError:
 def rejected(
     reason: Reason, message: str, metadata: Mapping[str, str] | None = None
 ) -> ClientError:
-    """An error that the client finds by itself, before anything is sent."""
+    """Return the exception for an error that the client detects before it sends anything."""
     return _BY_REASON.get(reason.name, ClientError)(
         message,
         reason=reason.name,
@@ -363,7 +415,7 @@ def rejected(
 
 
 def as_client_error(error: Exception) -> ClientError:
-    """For a delivery callback: what the call would have raised, had it not been over by then."""
+    """Wrap an exception for a delivery callback, because the call that sent the record is over."""
     if isinstance(error, ClientError):
         return error
     kind = "" if isinstance(error, ValueError | TypeError) else f"{type(error).__name__}: "
@@ -375,7 +427,7 @@ def as_client_error(error: Exception) -> ClientError:
 
 
 def defect(what: str, error: BaseException) -> ClientDefect:
-    """The error of everything that waits when a task of the client dies."""
+    """Return the error for all waiting calls when a task of the client dies."""
     message = f"the {what} failed: {type(error).__name__}: {error}; close it and make another"
     failure = ClientDefect(message, code=INTERNAL, indefinite=True)
     failure.__cause__ = error
@@ -383,7 +435,7 @@ def defect(what: str, error: BaseException) -> ClientDefect:
 
 
 def copy_of(error: ClientError, *, indefinite: bool | None = None) -> ClientError:
-    """For one more of those who are told: an exception belongs to whoever handles it."""
+    """Copy an error for one more recipient, because a handler may modify the exception."""
     copied = copy.copy(error)
     if indefinite is not None:
         copied.indefinite = indefinite
@@ -391,13 +443,13 @@ def copy_of(error: ClientError, *, indefinite: bool | None = None) -> ClientErro
 
 
 def is_denial(error: ClientError) -> bool:
-    """It lasts until somebody changes credentials, rights or listeners."""
+    """Return whether the error lasts until credentials, permissions or listeners change."""
     kinds = (AuthenticationFailed, PermissionDenied, TlsFailed)
     return isinstance(error, kinds) and not error.retriable
 
 
 def naming_topic(error: ClientError, topic: str) -> ClientError:
-    """A leader that is asked by a topic's id tells no name when it denies it."""
+    """Add the topic's name to a denial. A leader that is asked by topic id omits the name."""
     if not isinstance(error, PermissionDenied) or error.metadata.get("name"):
         return error
     message, metadata = f"{error.message} ({topic!r})", {**error.metadata, "name": topic}
@@ -405,5 +457,5 @@ def naming_topic(error: ClientError, topic: str) -> ClientError:
 
 
 def closed(what: str) -> ClientClosed:
-    """The error of a call on a closed object."""
+    """Return the error for a call on a closed object."""
     return ClientClosed(f"the {what} is closed", code=FAILED_PRECONDITION)

@@ -1,14 +1,10 @@
-"""Reading what there is, and stopping: history from here to there, without a group.
+"""`Reading`, which reads a bounded range of existing records without a consumer group.
 
-    async for record in client.read("orders"):                       # everything there is now
-    async for record in client.read("orders", start=timedelta(days=1)):
-    async for record in client.read(pattern="orders-.*", end=datetime(2026, 1, 1, tzinfo=UTC)):
+The start and end of each partition are looked up once, when the reading begins. Later records are
+not read, so the reading ends however fast others write.
 
-Where each partition begins and ends is asked once, when the reading begins. What is written
-meanwhile is not read, so it ends, however fast others write.
-
-Invariant: each record that was in the range when the reading began, and is still kept, is handed out
-once; those of a partition in order.
+Invariant: each record that was in the range at the start, and has not been deleted since, is
+returned once. The records of a partition are returned in order.
 """
 
 from __future__ import annotations
@@ -43,32 +39,38 @@ if TYPE_CHECKING:
     from streamlog.client.arrow.values import Values
 
 INTERNAL: Final = "__"
-"""Begins the names of the platform's own topics: a pattern leaves them out."""
+"""The prefix of internal topics' names. Patterns never match these topics."""
 
 Place = Literal["earliest", "latest", "now"] | int | datetime | timedelta
-"""The log's start; its end when the reading begins, by either name; an offset; a time, or so long
-ago, by the records' timestamps."""
+"""A bound of a reading: the start of the log, its current end ("latest" or "now"), an offset, or a
+time by the records' timestamps. A timedelta means this long ago.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadingProgress:
-    """How far a reading is."""
+    """A snapshot of the progress of a `Reading`.
+
+    Attributes:
+        records: The number of records returned so far.
+        offsets: The number of offsets passed so far. It can exceed `records`, because control
+            entries take up offsets too.
+        offsets_total: The number of offsets in the whole reading, or 0 before it has begun.
+    """
 
     records: int
-    """Handed out."""
     offsets: int
-    """Passed, of `offsets_total`: there are a few more than records."""
     offsets_total: int
 
     @property
     def share(self) -> float:
-        """From 0 to 1."""
+        """The fraction of the offsets that have been passed, from 0.0 to 1.0."""
         return self.offsets / self.offsets_total if self.offsets_total else 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """What to read. Raises TypeError, ValueError."""
+    """The topics, partitions and bounds of a reading. Raises TypeError or ValueError."""
 
     topics: tuple[str, ...]
     pattern: str = ""
@@ -106,7 +108,7 @@ def what_to_read(
     start: Place,
     end: Place,
 ) -> Range:
-    """From the arguments of `Client.read`. Raises TypeError, ValueError."""
+    """Validate the arguments of `Client.read`. Raises TypeError or ValueError."""
     names = [topics] if isinstance(topics, str | bytes) else several("topics", topics)
     numbers = None
     if partitions is not None:
@@ -115,15 +117,18 @@ def what_to_read(
 
 
 class Reading:
-    """One reading; iterate over it once. Get one with `client.read(…)`.
+    """A bounded range of records, which you can iterate over or convert to Apache Arrow.
 
-    What the methods for Apache Arrow take; they need the extra `arrow`:
-        values: "bytes": the column `value`. Else a typed column for each field of the values:
-            "json": of JSON objects, with the types that a first pass finds; a `pyarrow.Schema`:
-            these fields of JSON objects; the class of a protobuf message: its fields.
-        keep_invalid: A value that does not fit goes into the column `invalid_value`, and its fields
-            are null; else it raises RecordUndecodable.
-        threads: That decode, 1 to 256; None: one for each core, at most 8.
+    Get one from `Client.read` or `Client.read_splits`, and iterate over it once. The records of
+    each partition come in order. The methods for Arrow need the `arrow` extra.
+
+    Example:
+        ```python
+        reading = client.read("orders")
+        async for record in reading:
+            print(record.value)
+        print(reading.progress.records, "records")
+        ```
     """
 
     def __init__(
@@ -144,20 +149,28 @@ class Reading:
 
     @property
     def progress(self) -> ReadingProgress:
-        """Now; from any thread."""
+        """The current progress. Any thread may read it."""
         scan = self._scan
         if scan is None:
             return ReadingProgress(0, 0, 0)
         return ReadingProgress(self._records, scan.offsets_passed, scan.offsets_total)
 
     async def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
-        """Records one by one. Raises ClientError, ValueError for a partition that is not there."""
+        """Yield the records one by one. This raises the same errors as `batches`."""
         async for batch in self.batches():
             for record in batch.records:
                 yield record
 
     async def batches(self) -> AsyncGenerator[ConsumerBatch, None]:
-        """Runs of records of one partition: the fastest way to Python objects."""
+        """Yield the records in batches, which is faster than one by one.
+
+        Yields:
+            Consecutive records of one partition.
+
+        Raises:
+            ClientError: The records cannot be read, for example because a topic does not exist.
+            ValueError: A requested partition does not exist.
+        """
         async with self._make_consumer() as consumer:
             async for batch in self._begin(consumer, await self._ranges(consumer)).records():
                 self._records += len(batch.records)
@@ -166,7 +179,35 @@ class Reading:
     async def to_arrow(
         self, values: Values = "bytes", *, keep_invalid: bool = False, threads: int | None = None
     ) -> pa.Table:
-        """All records as one `pyarrow.Table`, a row each. Raises as `iter_arrow` does."""
+        """Read all records into one Arrow table in memory.
+
+        Args:
+            values: How to turn the values into columns. "bytes" (the default) gives one binary
+                column named `value`. "json" gives a typed column for each field of the JSON
+                objects, and reads the records twice to find the types. A `pyarrow.Schema` selects
+                these fields of JSON objects. The class of a protobuf message gives a column for
+                each of its fields.
+            keep_invalid: If True, a value that cannot be decoded goes into the column
+                `invalid_value`, and its fields are null. By default it raises RecordUndecodable.
+            threads: The number of decoding threads, 1 to 256. The default is one per core, and at
+                most 8.
+
+        Returns:
+            A `pyarrow.Table` with one row per record. By default its columns are `topic`,
+                `partition`, `offset`, `timestamp`, `key`, `value` and `headers`.
+
+        Raises:
+            RecordUndecodable: A value cannot be decoded, and `keep_invalid` is False.
+            ClientError: The records cannot be read.
+            ValueError: An argument is invalid, or the reading has deserializers.
+            ModuleNotFoundError: The `arrow` extra is not installed.
+
+        Example:
+            ```python
+            table = await client.read("orders").to_arrow()
+            print(table.num_rows, table.column_names)
+            ```
+        """
         from streamlog.client.arrow.batches import table_of
 
         batches = self.iter_arrow(values, keep_invalid=keep_invalid, threads=threads)
@@ -175,10 +216,28 @@ class Reading:
     async def iter_arrow(
         self, values: Values = "bytes", *, keep_invalid: bool = False, threads: int | None = None
     ) -> AsyncGenerator[pa.RecordBatch, None]:
-        """The records as `pyarrow.RecordBatch`es of one schema, in bounded memory. Without records
-        there is one empty batch.
+        """Yield the records as Arrow batches, using a bounded amount of memory.
 
-        Raises ClientError, TypeError, ValueError; ModuleNotFoundError without pyarrow.
+        Args:
+            values: How to turn the values into columns. "bytes" (the default) gives one binary
+                column named `value`. "json" gives a typed column for each field of the JSON
+                objects, and reads the records twice to find the types. A `pyarrow.Schema` selects
+                these fields of JSON objects. The class of a protobuf message gives a column for
+                each of its fields.
+            keep_invalid: If True, a value that cannot be decoded goes into the column
+                `invalid_value`, and its fields are null. By default it raises RecordUndecodable.
+            threads: The number of decoding threads, 1 to 256. The default is one per core, and at
+                most 8.
+
+        Yields:
+            `pyarrow.RecordBatch` objects that all have the same schema. If there are no records,
+                there is one empty batch.
+
+        Raises:
+            RecordUndecodable: A value cannot be decoded, and `keep_invalid` is False.
+            ClientError: The records cannot be read.
+            ValueError: An argument is invalid, or the reading has deserializers.
+            ModuleNotFoundError: The `arrow` extra is not installed.
         """
         from streamlog.client.arrow.pipeline import infer_schema, record_batches
         from streamlog.client.arrow.values import Layout
@@ -205,8 +264,23 @@ class Reading:
     async def json_schema(
         self, *, keep_invalid: bool = False, threads: int | None = None
     ) -> pa.Schema:
-        """The fields of all JSON values: `values` for readings that must have the same columns.
-        Raises as `iter_arrow` does."""
+        """Read all values as JSON objects, and infer their fields and types.
+
+        Pass the result as `values` to several readings that must have the same columns.
+
+        Args:
+            keep_invalid: If True, ignore values that are not JSON objects instead of raising.
+            threads: The number of decoding threads, 1 to 256. The default is one per core, and at
+                most 8.
+
+        Returns:
+            A `pyarrow.Schema` with the fields of the values.
+
+        Raises:
+            RecordUndecodable: A value cannot be decoded, and `keep_invalid` is False.
+            ClientError: The records cannot be read.
+            ModuleNotFoundError: The `arrow` extra is not installed.
+        """
         from streamlog.client.arrow.pipeline import infer_schema
 
         async with self._make_consumer() as consumer:
@@ -214,8 +288,27 @@ class Reading:
             return await infer_schema(scan, keep_invalid, threads)
 
     async def splits(self, max_records: int | None = None) -> list[Split]:
-        """The reading in parts for `Client.read_splits`: one for each partition, also an empty one,
-        or as many that none has more than `max_records`. Raises ClientError, ValueError."""
+        """Divide the reading into parts that other processes can read in parallel.
+
+        Args:
+            max_records: The most records per split, at least 1. By default each partition is one
+                split.
+
+        Returns:
+            The splits, for `Client.read_splits`. Every partition has at least one, even if it is
+                empty.
+
+        Raises:
+            ClientError: The offsets cannot be looked up.
+            ValueError: A requested partition does not exist, or `max_records` is less than 1.
+
+        Example:
+            ```python
+            for split in await client.read("orders").splits(max_records=100_000):
+                async for record in client.read_splits(split):
+                    print(record.offset)
+            ```
+        """
         most = OFFSET_MAX if max_records is None else max_records
         most = whole_number("max_records", most, 1, OFFSET_MAX)
         async with self._make_consumer() as consumer:
@@ -247,7 +340,7 @@ class Reading:
         return [OffsetRange(pair, start, max(start, ends[pair])) for pair, start in starts.items()]
 
     async def _ids(self, consumer: Consumer, topics: list[str]) -> dict[str, tuple[int, str]]:
-        """Of each topic and of its cluster."""
+        """Return the topic id and the cluster id of each topic."""
         metadata = consumer._metadata  # noqa: SLF001  # these are the ids that it fetches by
         ids = {name: (await metadata.topic(name)).topic_id for name in topics}
         return {name: (ids[name], metadata.connections.cluster_id) for name in ids}
@@ -275,7 +368,7 @@ class Reading:
         first: dict[TopicPartition, int],
         last: dict[TopicPartition, int],
     ) -> dict[TopicPartition, int]:
-        """The place in each partition, within what is there now."""
+        """Resolve a bound to an offset in each partition, clamped to the existing records."""
         if place == "earliest":
             return first
         if place in ("latest", "now"):

@@ -1,4 +1,4 @@
-"""Whom a client trusts, and who it is."""
+"""The TLS and login settings of a client."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TokenFunction = Callable[[], str | Awaitable[str]]
 
 FILES: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
 PUBLIC: Final = ("tls", "user", "mechanism", *FILES)
-"""What may stand in a variable or an option: no secret itself."""
+"""The settings that may come from a variable or an option. None of them is itself a secret."""
 _TOKEN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")
 _TRUTH: Final = {
     **dict.fromkeys(("true", "1", "yes", "on"), True),
@@ -27,21 +27,39 @@ _TRUTH: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Security:
-    """TLS and the login of a client. Files are read when the client is made, and again when they
-    change; one with a secret must not be readable by everybody.
+    """The TLS and login settings of a client.
+
+    Give at most one of `password`, `password_file`, `token` and `token_file`. Files are read when
+    the client is created, and again when they change. A file that holds a secret must not be
+    world-readable.
 
     Args:
-        ca_file: PEM certificates of the CAs that sign the nodes'; default: the system's.
-        tls: Default: on when `ca_file` or `cert_file` is given. Without it, the client logs in at
-            loopback addresses only.
-        cert_file, key_file: PEM certificate and key, for a listener that asks for them.
-        user: Who logs in by SCRAM, with `password` or `password_file`.
-        mechanism: "SCRAM-SHA-256" or "SCRAM-SHA-512".
-        token: An API key or a JWT; or a function that gets one, called at first and whenever a node
-            refuses the last one. A plain function runs in a thread.
-        token_file: Holds one.
+        ca_file: A PEM file with the CAs that signed the nodes' certificates. The default is the
+            system's CAs.
+        tls: Whether to use TLS. By default it is on if `ca_file` or `cert_file` is given. Without
+            TLS the client logs in only at loopback addresses.
+        cert_file: A PEM file with the client's certificate, for listeners that ask for one.
+        key_file: A PEM file with the private key of `cert_file`.
+        user: The user name for a SCRAM login. It needs `password` or `password_file`.
+        password: The user's password.
+        password_file: A file that contains the user's password.
+        mechanism: "SCRAM-SHA-256" (the default) or "SCRAM-SHA-512".
+        token: An API key or a JWT, or a function that returns one. The function is called for the
+            first login and whenever a node refuses the last token. A plain function runs in a
+            thread, and a coroutine function is awaited.
+        token_file: A file that contains an API key or a JWT.
 
-    Raises TypeError, ValueError.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: The arguments are incomplete or contradict each other.
+
+    Example:
+        ```python
+        from streamlog.client import Security
+
+        security = Security(ca_file="ca.pem", user="alice", password_file="alice.password")
+        # Pass it on as Client(bootstrap, security=security).
+        ```
     """
 
     ca_file: File | None = None
@@ -90,12 +108,25 @@ class Security:
 
     @property
     def uses_tls(self) -> bool:
-        """It is asked for, or implied."""
+        """Whether TLS is on, either explicitly or because a certificate file is given."""
         return bool(self.tls or self.ca_file or self.cert_file)
 
     @classmethod
     def from_variables(cls, variables: Mapping[str, str]) -> Self:
-        """What `variables` such as STREAMLOG_CA_FILE say; empty ones are absent. Raises ValueError."""
+        """Create the settings from environment variables.
+
+        The variables are `STREAMLOG_` followed by `TLS`, `USER`, `MECHANISM`, `CA_FILE`,
+        `CERT_FILE`, `KEY_FILE`, `PASSWORD_FILE` or `TOKEN_FILE`. An empty variable counts as unset.
+
+        Args:
+            variables: The variables by name, such as `os.environ`.
+
+        Returns:
+            The settings. Without any of the variables, they have neither TLS nor a login.
+
+        Raises:
+            ValueError: A value is invalid, or the variables contradict each other.
+        """
         names = {key: f"STREAMLOG_{key.upper()}" for key in PUBLIC}
         given = {key: variables[name] for key, name in names.items() if variables.get(name)}
         try:
@@ -105,7 +136,7 @@ class Security:
 
 
 def arguments_of(texts: Mapping[str, str]) -> dict[str, Any]:
-    """For `Security`, of those texts that are meant for it. Raises ValueError."""
+    """Return the keyword arguments for `Security` among these texts. Raises ValueError."""
     given: dict[str, Any] = {key: texts[key] for key in PUBLIC if key in texts}
     if "tls" in given:
         if given["tls"].lower() not in _TRUTH:
@@ -115,7 +146,7 @@ def arguments_of(texts: Mapping[str, str]) -> dict[str, Any]:
 
 
 def checked_password(name: str, value: object) -> str:
-    """Raises TypeError, ValueError, which do not show it."""
+    """Validate a password. Raises TypeError or ValueError without revealing it."""
     if not isinstance(value, str):
         raise TypeError(f"{name} is of type {type(value).__name__}; give a str")
     if not value or not is_text(value) or "\n" in value:
@@ -124,7 +155,7 @@ def checked_password(name: str, value: object) -> str:
 
 
 def checked_token(name: str, value: object) -> str:
-    """Without space around it. Raises TypeError, ValueError, which do not show it."""
+    """Validate and strip a token. Raises TypeError or ValueError without revealing it."""
     if not isinstance(value, str):
         raise TypeError(f"{name} is of type {type(value).__name__}; give a str")
     if not _TOKEN.fullmatch(value.strip()):

@@ -1,10 +1,7 @@
-"""Topics as a data source of Apache Spark, for batch and streaming queries.
+"""A data source that lets Apache Spark read topics in batch and streaming queries.
 
-    spark.dataSource.register(StreamlogDataSource)
-    spark.read.format("streamlog").option("bootstrap", "127.0.0.1:9092").load("orders")
-
-The driver plans splits, and each task reads one from its partition's leader. Offsets are kept in
-Spark's checkpoint only; `micro_batches` has their rules.
+It needs the `spark` extra. The driver plans splits, and each task reads one split from its
+partition's leader. A stream's offsets are kept only in Spark's checkpoint.
 """
 
 from __future__ import annotations
@@ -68,41 +65,74 @@ _SECURITY: Final = {
 _WAY_OUT: Final = "the option failOnDataLoss=false goes on with what is left"
 
 Offset = dict[str, Any]
-"""A stream's position as Spark stores it. Checkpoints have this form: later versions must read it."""
+"""A stream's position as Spark stores it in checkpoints. Later releases must still read it."""
 
 
 class StreamlogDataSource(DataSource):
-    """The format "streamlog", with the columns of `Reading.to_arrow`.
+    """The Spark data source for the format "streamlog".
 
-    Options:
-        bootstrap: "host:port,host:port" of some nodes.
-        topics: Names, separated by commas; or give them to `load`.
-        pattern: Besides, the topics whose whole names match this regular expression.
-        start, end: "earliest", "latest", an offset, or an ISO 8601 time with its zone. A stream has
-            no end, and uses `start` only while it has no checkpoint.
-        maxOffsetsPerTrigger: Most records in a micro-batch, over all partitions.
-        maxRecordsPerPartition: Most records that one task reads.
-        failOnDataLoss: false: records that were deleted before they were read are skipped.
-        caFile, tls, certFile, keyFile, user, passwordFile, tokenFile: As of `Security`; the driver and
-            every executor read the files. Default: their STREAMLOG_* variables.
+    Its columns are `topic`, `partition`, `offset`, `timestamp`, `key`, `value` and `headers`. It
+    takes these options:
+
+    - `bootstrap` (required): The addresses of one or more nodes, as "host:port,host:port".
+    - `topics`: Topic names, separated by commas. You can also pass them to `load`.
+    - `pattern`: A regular expression. Topics whose whole name matches it are read too.
+    - `start`: "earliest" (the default), "latest", an offset, or an ISO 8601 time with a time zone.
+      A stream uses it only while it has no checkpoint.
+    - `end`: The exclusive end of a batch query, in the same forms. The default is "latest".
+    - `maxOffsetsPerTrigger`: The most records in one micro-batch of a stream, over all partitions.
+      By default there is no limit.
+    - `maxRecordsPerPartition`: The most records that one task reads (default 5,000,000).
+    - `failOnDataLoss`: If "true" (the default), the query fails when records were deleted before it
+      read them. If "false", it skips them with a warning.
+    - `caFile`, `tls`, `certFile`, `keyFile`, `user`, `passwordFile`, `tokenFile`: The settings of
+      `Security`. The driver and every executor read the files. Without any of these options, each
+      process uses its own `STREAMLOG_*` variables.
+
+    Example:
+        ```python
+        from streamlog.client.spark import StreamlogDataSource
+
+        spark.dataSource.register(StreamlogDataSource)
+        reader = spark.read.format("streamlog").option("bootstrap", "127.0.0.1:9092")
+        reader.load("orders").show()
+        ```
     """
 
     @classmethod
     def name(cls) -> str:
+        """Return "streamlog", the name to pass to `format`."""
         return "streamlog"
 
     def schema(self) -> StructType:
+        """Return the fixed columns of the data source."""
         return from_arrow_schema(SCHEMA)
 
     def reader(self, schema: StructType) -> DataSourceReader:
+        """Create the reader for a batch query. Spark calls this.
+
+        Args:
+            schema: The query's columns, which must be those of the data source.
+
+        Raises:
+            ValueError: An option is unknown, missing or invalid, or the columns differ.
+        """
         return _BatchReader(self.options, schema, "end")
 
     def streamReader(self, schema: StructType) -> DataSourceStreamReader:
+        """Create the reader for a streaming query. Spark calls this.
+
+        Args:
+            schema: The query's columns, which must be those of the data source.
+
+        Raises:
+            ValueError: An option is unknown, missing or invalid, or the columns differ.
+        """
         return _StreamReader(self.options, schema, "maxOffsetsPerTrigger")
 
 
 class _Reader:
-    """The options, and the tasks' side. Raises ValueError."""
+    """Parses the options, and reads a split inside a task. Raises ValueError for a bad option."""
 
     def __init__(self, options: Mapping[str, str], schema: StructType, own_option: str) -> None:
         allowed = (*_OPTIONS, own_option, *_SECURITY)
@@ -170,11 +200,11 @@ class _BatchReader(_Reader, DataSourceReader):
 
 class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow):
     _available: list[Split] | None = None
-    """What there was at the start of a query that stops there."""
+    """The offsets that existed when a query with the trigger `availableNow` started."""
 
     @cached_property
     def _client(self) -> Client:
-        """Of the driver, which asks many times a second."""
+        """The driver's client. It is kept open because the driver polls many times per second."""
         return self._connect()
 
     def initialOffset(self) -> Offset:

@@ -1,6 +1,6 @@
-"""Splits: the parts of a reading, as plain values that other processes and machines can be sent.
+"""Splits, which are the parts of a reading as plain values that other processes can be sent.
 
-A split holds no address and no connection: whoever reads it brings a client.
+A split holds no address and no connection, so its reader needs a client of its own.
 """
 
 from __future__ import annotations
@@ -14,9 +14,17 @@ from streamlog.model.errors import Reason
 
 @dataclass(frozen=True, slots=True, order=True)
 class Split:
-    """Offsets of one partition from `start` to `end`, which is exclusive. It can be pickled.
+    """A range of offsets in one partition. It can be pickled.
 
-    `topic_id` and `cluster_id` tell the topic from another one of the same name.
+    `Reading.splits` creates splits, and `Client.read_splits` reads them.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        start: The first offset of the range.
+        end: The offset after the last one.
+        topic_id: The id of the topic, which distinguishes it from a recreated one of the same name.
+        cluster_id: The id of the cluster that has the topic.
     """
 
     topic: str
@@ -32,7 +40,7 @@ class Split:
 
 
 def divided(split: Split, max_records: int) -> list[Split]:
-    """The same offsets in splits of at most so many; an empty split stays as it is."""
+    """Divide a split into splits of at most `max_records` offsets. An empty split is kept."""
     return [
         replace(split, start=start, end=min(start + max_records, split.end))
         for start in range(split.start, split.end, max_records)
@@ -40,7 +48,7 @@ def divided(split: Split, max_records: int) -> list[Split]:
 
 
 def check_same_topic(split: Split, topic_id: int, cluster_id: str) -> None:
-    """Raises TopicUnknown unless the split is of the topic that has these ids."""
+    """Raise TopicUnknown unless the split belongs to the topic with these ids."""
     if split.cluster_id != cluster_id:
         why = f"are of cluster {split.cluster_id}, and this is cluster {cluster_id}"
     elif split.topic_id != topic_id:
@@ -51,7 +59,7 @@ def check_same_topic(split: Split, topic_id: int, cluster_id: str) -> None:
 
 
 def checked_splits(splits: object) -> list[Split]:
-    """From the argument of `Client.read_splits`, in the order of offsets. Raises TypeError."""
+    """Validate the argument of `Client.read_splits`, and sort it. Raises TypeError."""
     given = [splits] if isinstance(splits, Split) else several("splits", splits)
     for split in given:
         if not isinstance(split, Split):

@@ -1,23 +1,28 @@
-"""The client for threads and scripts: the same names, and every call waits for its answer.
+"""The blocking client for scripts and threads. Every call waits for its result.
 
-    from streamlog.client.sync import Consumer, Producer
+The classes have the same names, arguments, results and errors as their asyncio counterparts in
+`streamlog.client`. Import records, errors and the other value types from there.
 
-    with Producer("127.0.0.1:9092") as producer:
-        place = producer.send("events", b"value", key=b"key")
-        for line in lines:
-            producer.send_nowait("events", line)
-        producer.flush()
+All objects run their counterparts on one event loop in a shared background thread, so several
+threads may use the same object. The callbacks `on_delivery`, `on_reset`, `on_commit` and
+`partitioner` run in that thread. They must return quickly, and cannot call a blocking client. The
+consumer group callbacks `on_assigned`, `on_revoked` and `on_lost` run one at a time in a separate
+thread of their consumer, even while the application processes a record. They may block, and may
+call the consumer. If a callback calls `sys.exit`, that ends the thread that is waiting for a call
+of its object, or that calls it next.
 
-Each object runs its asynchronous counterpart on an event loop in a thread that all of them share,
-so it may be used from several threads. Arguments, results and errors are the counterpart's.
-Callbacks (`on_delivery`, `on_reset`, `on_commit`, `partitioner`) are called in that thread: they
-must not wait for long, and a call of a blocking client from there is refused. Those of a group
-(`on_assigned`, `on_revoked`, `on_lost`) are called in a thread of their consumer's, one at a time,
-also while the application handles a record: they may wait, and call the consumer. A callback that
-calls `sys.exit` ends the thread that waits for a call of its object, or calls it next.
+After a fork, the child must create its own clients, because those of the parent refuse to work
+there. Clients that are still open when the program exits are closed automatically.
 
-A fork gets clients of its own by making them; those of its parent refuse to be used there. Clients
-that nobody closed are ended when the program exits: see `shared_loop`.
+Example:
+    ```python
+    from streamlog.client.sync import Client
+
+    with Client("127.0.0.1:9092") as client:
+        client.producer().send("orders", b"2 x tea", key=b"alice")
+        for record in client.read("orders"):
+            print(record.offset, record.value)
+    ```
 """
 
 from __future__ import annotations
@@ -38,6 +43,7 @@ from weakref import WeakSet
 from streamlog.client import client as aio_client
 from streamlog.client import reading as aio_reading
 from streamlog.client.arguments import Milliseconds, as_ms, check_functions
+from streamlog.client.blocking_docs import class_docstring, documented_as
 from streamlog.client.callbacks import call_plain
 from streamlog.client.consume import consumer as aio_consumer
 from streamlog.client.errors import ClientError, WrongUse
@@ -65,10 +71,10 @@ if TYPE_CHECKING:
 __all__ = ["Admin", "Client", "Consumer", "Producer", "Queue", "Reading", "Worker"]
 
 CHUNK_RECORDS: Final = 1_000
-"""`send_many` hands over so many at a time."""
+"""The number of records that `send_many` passes to the event loop at a time."""
 HANDOVER_RECORDS_MAX: Final = handover.HANDOVER_RECORDS_MAX
 EXIT_FLUSH_MS: Final = (EXIT_TIMEOUT_S - 0.5) * 1_000
-"""How long a producer that nobody closed goes on sending when the program exits."""
+"""How long an unclosed producer keeps sending when the program exits."""
 GROUP_CALLBACKS: Final = ("on_assigned", "on_revoked", "on_lost")
 
 ParamsT = ParamSpec("ParamsT")
@@ -81,34 +87,35 @@ MadeT = TypeVar("MadeT", bound="_Blocking")
 def _as(
     aio: Callable[ParamsT, object],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, ParamsT], None]]:
-    """A constructor takes what the counterpart's does, for `help` and for type checkers, too."""
+    """Give a constructor the signature of its counterpart, for `help` and for type checkers."""
     return wraps(aio.__init__)
 
 
 def _like(
     method: Callable[Concatenate[Any, ParamsT], object],
 ) -> Callable[[Callable[..., ResultT]], Callable[Concatenate[Any, ParamsT], ResultT]]:
-    """A method takes what the counterpart's does, and gives what it says itself."""
-    return wraps(method)
+    """Give a method the arguments and docstring of its counterpart, but its own return type."""
+    return lambda own: documented_as(method)(wraps(method)(own))
 
 
 class _Blocking:
-    """What they all have in common: a counterpart, the loop it lives on, and an end."""
+    """The base class of objects that run an asyncio counterpart on the shared event loop."""
 
     def __init_subclass__(cls, aio: type | None = None) -> None:
-        """An application's subclass names none."""
+        """Complete the docstring from the counterpart `aio`. An application's subclass has none."""
         if aio is not None:
-            cls.__doc__ = f"{cls.__doc__} What follows is said of that one.\n\n    {aio.__doc__}"
+            cls.__doc__ = class_docstring(cls.__doc__, aio.__doc__)
 
     _what = ""
     _aio: Any
     _client: Client | None = None
-    """Whose connections it uses: they are there as long as it is."""
+    """The client whose connections this object uses. The reference keeps them alive."""
 
     def __init__(self) -> None:
         self._worker = LoopCalls(self._what)
         self._closing = threading.RLock()
-        """Whoever closes an object that runs a worker often meets the end of its `with` block."""
+        """Serializes `close` with the end of the `with` block, which often coincide for a worker.
+        """
 
     def __enter__(self) -> Self:
         self._worker.check()
@@ -123,7 +130,13 @@ class _Blocking:
             error.add_note(str(lost))
 
     def close(self) -> None:
-        """End the connections. Running queue handlers finish first."""
+        """Close the object and its connections. Running queue handlers finish first.
+
+        A client also closes everything that it has created.
+
+        Raises:
+            RecordsLost: Records failed in a producer that a client had created.
+        """
         if aio_queue.is_called_by_handler(self._queues()):
             for each in self._queues():
                 self._worker.stop_soon(each.stop)
@@ -145,8 +158,7 @@ class _Blocking:
                     self._worker.close()
 
     def _make(self, make: Callable[[], ResultT]) -> ResultT:
-        """Make the counterpart where it will be used. A refused argument leaves no thread
-        behind."""
+        """Create the counterpart on the event loop. An invalid argument leaves no thread behind."""
 
         async def work() -> ResultT:
             return make()
@@ -161,8 +173,9 @@ class _Blocking:
 def _waits(
     method: Callable[Concatenate[Any, ParamsT], Awaitable[ResultT]],
 ) -> Callable[Concatenate[Any, ParamsT], ResultT]:
-    """A method that runs the counterpart's and waits for its result."""
+    """Return a method that runs the counterpart's coroutine and waits for its result."""
 
+    @documented_as(method)
     @wraps(method)
     def call(self: Any, /, *args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
         async def work() -> ResultT:
@@ -176,8 +189,9 @@ def _waits(
 def _hands_over(
     method: Callable[Concatenate[Any, ParamsT], ResultT],
 ) -> Callable[Concatenate[Any, ParamsT], ResultT]:
-    """A method that runs the counterpart's, which does not wait, in the counterpart's thread."""
+    """Return a method that runs the counterpart's plain method in the event loop's thread."""
 
+    @documented_as(method)
     @wraps(method)
     def call(self: Any, /, *args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
         async def work() -> ResultT:
@@ -189,7 +203,11 @@ def _hands_over(
 
 
 class Admin(_Blocking, aio=aio_admin.Admin):
-    """As `streamlog.client.Admin`; a context manager."""
+    """Manages topics, consumer groups, queues, access control and nodes, with blocking calls.
+
+    Use it as a context manager. Every method can raise a ClientError, whose `reason` says why the
+    node refused. An invalid argument raises TypeError or ValueError before anything is sent.
+    """
 
     _what = "admin"
 
@@ -253,7 +271,17 @@ class Admin(_Blocking, aio=aio_admin.Admin):
 
 
 class Consumer(_Blocking, aio=aio_consumer.Consumer):
-    """As `streamlog.client.Consumer`; a context manager, and an iterator over records."""
+    """Reads records from partitions with blocking calls, alone or in a consumer group.
+
+    With `group` and `topics`, the members of the consumer group share the partitions, and each
+    resumes from the committed offsets. Otherwise, choose the partitions with `assign`. A record
+    counts as processed when you ask for the next one, and automatic commits cover only processed
+    records. After a crash, records may therefore be delivered again.
+
+    Use the consumer as a context manager, and iterate over it to get records. Heartbeats are sent
+    in the background. The group callbacks are plain functions, which run in a separate thread and
+    may call the consumer.
+    """
 
     _what = "consumer"
     _aio: aio_consumer.Consumer
@@ -264,7 +292,7 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
         super().__init__()
         self._callbacks = ThreadPoolExecutor(1, "streamlog callbacks of a consumer")
         self._calling_back = 0
-        """Identity of the thread of the callback that runs."""
+        """The id of the thread in which a callback is running, or 0."""
         for name in GROUP_CALLBACKS:
             if kwargs.get(name) is not None:
                 kwargs[name] = self._in_thread(kwargs[name])
@@ -313,13 +341,13 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
 
     @property
     def assignment(self) -> list[TopicPartition]:
-        """Partitions that are read."""
+        """The partitions that are currently assigned to this consumer."""
         self._worker.check()
         return self._aio.assignment
 
     @property
     def membership(self) -> MembershipView:
-        """The member as it sees itself. Raises WrongUse without a group."""
+        """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
 
         async def work() -> MembershipView:
             return self._aio.membership
@@ -327,7 +355,7 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
         return self._worker.run(work())
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
-        """Records one by one, for ever."""
+        """Yield records one by one, forever."""
         while True:
             records = self._worker.run(self._aio.next_records())
             assert records is not None
@@ -342,19 +370,19 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
                 yield record
 
     def _take_back(self, record: ConsumerRecord) -> None:
-        """This process stood still: somebody else may have the partition."""
+        """Rewind to a record after the session lapsed, as another member may own its partition."""
 
         async def work() -> None:
             self._aio.take_back(record)
 
         self._worker.run(work())
 
+    @documented_as(aio_consumer.Consumer.close)
     def close(self, *, leave: bool = True) -> None:
-        """As the counterpart's, with `leave`; the records that were handed out count as done."""
         self._end(leave=leave, finished=sys.exc_info()[1] is None)
 
     def _close(self, timeout_ms: float | None) -> None:
-        """At the end of a `with` block; a timeout is given when an exception ended it."""
+        """Close at the end of a `with` block. A timeout means that an exception ended the block."""
         self._end(leave=True, finished=timeout_ms is None)
 
     def _end(self, *, leave: bool, finished: bool) -> None:
@@ -369,7 +397,15 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
 
 
 class Producer(_Blocking, aio=aio_producer.Producer):
-    """As `streamlog.client.Producer`; a context manager."""
+    """Sends records to topics in batches, with blocking calls.
+
+    A record is acknowledged when a majority of its partition's replicas have it on disk. By default
+    the producer is idempotent: retries neither duplicate nor reorder the records of a partition. If
+    an error has `indefinite` set, the record may have been stored anyway.
+
+    Use the producer as a context manager, so that buffered records are sent at the end. Several
+    threads may share it.
+    """
 
     _what = "producer"
     _aio: aio_producer.Producer
@@ -389,13 +425,15 @@ class Producer(_Blocking, aio=aio_producer.Producer):
 
     @property
     def sent_bytes(self) -> int:
-        """Bytes of batches sent so far, compressed."""
+        """The compressed size of all batches sent so far. A retried batch counts again."""
         return self._aio.sent_bytes
 
     @property
     def last_error(self) -> ClientError | None:
-        """Why records wait, when the cluster does not take them now: it is tried again, until they
-        are stored or `delivery_timeout_ms` is over. None: nothing is known to stand in the way."""
+        """The error that currently delays buffered records, or None if none is known.
+
+        The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
+        """
 
         async def work() -> ClientError | None:
             return self._aio.last_error
@@ -415,15 +453,42 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         expires_at_ms: int | datetime | None = None,
         on_delivery: Delivery | None = None,
     ) -> None:
-        """Hand a record over without waiting for its acknowledgement.
+        """Queue a record for sending, without waiting for its acknowledgement.
 
-        `topic`, `value`, `key`, `headers`, `timestamp_ms`, `partition`, `record_id` and
-        `expires_at_ms` are as at `send`;
-        `on_delivery` is called once, with the place of the record or with its error.
+        The call blocks only if the buffer is full and many more records are already waiting for it.
+        An invalid record is reported like a failed delivery, and not by this call.
 
-        Waits only while HANDOVER_RECORDS_MAX records wait for room in the producer's buffer, at
-        most `max_block_ms`. Raises BufferFull then. What is wrong with the record itself is told
-        to `on_delivery`, or without one by `flush` and `close`.
+        Args:
+            topic: The name of the topic.
+            value: The value, as bytes or as an object for the `value_serializer`. None is a
+                tombstone.
+            key: The key, as bytes or as an object for the `key_serializer`. Records with the same
+                key go to the same partition. Records without a key are spread over the partitions,
+                batch by batch.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs. Each value is bytes or
+                None.
+            timestamp_ms: The record's timestamp, as Unix milliseconds or a datetime with a time
+                zone. The default is the current time.
+            partition: The partition to use. By default the key chooses it.
+            record_id: An id of 1 to 64 bytes for deduplication. If the partition has stored this id
+                within the topic's `deduplication.window.ms`, nothing is stored and the earlier
+                offset is reported. The id chooses the partition if there is no key. It cannot be
+                combined with `timestamp_ms`.
+            expires_at_ms: The time from which queues no longer deliver the record, as Unix
+                milliseconds or a datetime with a time zone. By default the record does not expire.
+            on_delivery: A function that is called once, with `(metadata, None)` if the record was
+                stored or with `(None, error)` if it failed. It runs in the background thread and
+                must not block. Without it, `flush` or `close` reports a failure.
+
+        Raises:
+            BufferFull: There was no room within `max_block_ms`.
+
+        Example:
+            ```python
+            for number in range(100):
+                producer.send_nowait("orders", b"order %d" % number)
+            producer.flush()
+            ```
         """
         self._worker.check()
         send = partial(
@@ -441,8 +506,31 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         self._handover.put(send, on_delivery)
 
     def send_many(self, topic: str, records: Iterable[Any]) -> int:
-        """Send many `records` to a `topic`, as the counterpart takes them; returns their number
-        once all are buffered, not acknowledged."""
+        """Add many records to the buffer, waiting whenever it is full.
+
+        The call does not wait for acknowledgements. `flush` and `close` do, and they report failed
+        deliveries. An invalid record ends the call with an error that gives its index. The records
+        before it have been accepted.
+
+        Args:
+            topic: The name of the topic.
+            records: An iterable. Each element is a value, or a tuple `(key, value)`, `(key, value,
+                timestamp_ms)` or `(key, value, timestamp_ms, headers)`. The parts are as in `send`.
+
+        Returns:
+            The number of records that were buffered.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ConnectionLost: No node answered the request for the topic's metadata.
+            BufferFull: The buffer had no room within `max_block_ms`.
+
+        Example:
+            ```python
+            producer.send_many("orders", [(b"alice", b"tea"), (b"bob", b"coffee")])
+            producer.flush()
+            ```
+        """
         if isinstance(records, str | BYTES_LIKE) or not isinstance(records, Iterable):
             return self._worker.run(self._aio.send_many(topic, records))
         if type(records) in (list, tuple) and records:  # Nothing of the caller's runs meanwhile.
@@ -454,16 +542,12 @@ class Producer(_Blocking, aio=aio_producer.Producer):
             count = self._worker.run(sending)
         return count
 
+    @documented_as(aio_producer.Producer.flush)
     def flush(self) -> None:
-        """Send everything now and wait until what was sent before is acknowledged.
-
-        Raises RecordsLost when records failed that no callback was told about.
-        """
         self._worker.run(self._handover.flush())
 
+    @documented_as(aio_producer.Producer.close)
     def close(self, timeout_ms: Milliseconds | None = None) -> None:
-        """Send what is left, wait for the acknowledgements, at most `timeout_ms`, and end. Raises
-        RecordsLost."""
         self._close(as_ms(timeout_ms))
 
     def _close(self, timeout_ms: float | None) -> None:
@@ -475,7 +559,15 @@ class Producer(_Blocking, aio=aio_producer.Producer):
 
 
 class Queue(_Blocking, aio=aio_queue.Queue):
-    """As `streamlog.client.Queue`; a context manager, and an iterator over messages."""
+    """Sends messages to a queue, and receives and settles them, with blocking calls.
+
+    A received message is leased: it stays hidden from other workers until it is settled or its
+    lease ends. The simplest worker passes a handler to `run`, which settles messages and extends
+    leases for you. You can also call `receive`, or iterate over the queue.
+
+    Create the queue first with `Admin.create_queue`. Use this object as a context manager. Every
+    call to the cluster can raise a ClientError, such as QueueUnknown.
+    """
 
     _what = "queue"
     _aio: aio_queue.Queue
@@ -496,14 +588,13 @@ class Queue(_Blocking, aio=aio_queue.Queue):
 
     @_like(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
-        """As the counterpart's."""
         messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))
         for each in messages:
             each.queue = self
         return messages
 
     def __iter__(self) -> Iterator[Message[bool]]:
-        """Messages one by one, for ever."""
+        """Yield messages one by one, forever."""
         while True:
             yield from self.receive()
 
@@ -525,27 +616,37 @@ class Queue(_Blocking, aio=aio_queue.Queue):
 
         `stop`, `close`, Ctrl-C, SIGTERM and an exit inside a handler all let the running handlers
         finish, and release the other messages. A second Ctrl-C does not wait for the handlers, and
-        their messages come again when their leases end.
+        their messages are delivered again when their leases end.
 
         Args:
             handler: A plain function that takes a `Message`.
-            concurrency: How many handlers run at a time, 1 to 1,000.
-            extend_ms: How long a lease is extended for at most, as milliseconds or a timedelta. A
-                longer `time_limit` overrides it.
+            concurrency: The number of handlers that run at a time, 1 to 1,000 (default 16).
+            extend_ms: The longest time for which a lease is extended, as milliseconds or a
+                timedelta (default one hour). A longer `time_limit` overrides it.
             time_limit: Seconds or a timedelta after which TimeLimitExceeded is raised inside the
                 handler, and its delivery counts as failed. A handler that is blocked outside Python
-                code gets the exception only when that call returns.
+                code gets the exception only when that call returns. By default there is no limit.
             final: Exception classes that make a message a dead letter at once. FinalError always
                 does. A queue without a dead-letter topic retries the message instead.
-            on_stuck: Is called with the message if its handler still runs one second after the time
-                limit. It must not block, but may call `stop` so that the process can be replaced.
-            run_alone: Is called with each message when it arrives, and must not block. If it returns
-                True, the message is handled while this worker holds no other message.
+            on_stuck: A function that is called with the message if its handler still runs one
+                second after the time limit. It must not block, but may call `stop` so that the
+                process can be replaced.
+            run_alone: A function that is called with each message when it arrives, and must not
+                block. If it returns True, the message is handled while this worker holds no other
+                message.
 
         Raises:
             ClientError: The queue cannot be read, or 100 handlers are stuck.
             KeyboardInterrupt: The process got Ctrl-C.
             SystemExit: A handler exited, or the process got SIGTERM (code 143).
+
+        Example:
+            ```python
+            def send_email(message):
+                print("sending", message.value)
+
+            queue.run(send_email, concurrency=8, time_limit=60)
+            ```
         """
         check_functions(on_stuck=on_stuck)
         options = RunOptions.checked(
@@ -570,9 +671,19 @@ class Queue(_Blocking, aio=aio_queue.Queue):
 
 
 class Reading:
-    """As `streamlog.client.Reading`."""
+    """A bounded range of records, which you can iterate over or convert to Apache Arrow.
 
-    __doc__ = aio_reading.Reading.__doc__
+    Get one from `Client.read` or `Client.read_splits`, and iterate over it once. The records of
+    each partition come in order. The methods for Arrow need the `arrow` extra.
+
+    Example:
+        ```python
+        reading = client.read("orders")
+        for record in reading:
+            print(record.value)
+        print(reading.progress.records, "records")
+        ```
+    """
 
     def __init__(self, aio: aio_reading.Reading, client: Client) -> None:
         self._aio, self._client = aio, client
@@ -584,21 +695,20 @@ class Reading:
 
     @property
     def progress(self) -> aio_reading.ReadingProgress:
-        """Now; from any thread."""
+        """The current progress. Any thread may read it."""
         return self._aio.progress
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
-        """Records one by one. Raises ClientError, ValueError for a partition that is not there."""
+        """Yield the records one by one. This raises the same errors as `batches`."""
         for batch in self.batches():
             yield from batch.records
 
+    @documented_as(aio_reading.Reading.batches)
     def batches(self) -> Iterator[ConsumerBatch]:
-        """Runs of records of one partition: the fastest way to Python objects."""
         return self._each(self._aio.batches())
 
     @_like(aio_reading.Reading.iter_arrow)
     def iter_arrow(self, *args: Any, **kwargs: Any) -> Iterator[pa.RecordBatch]:
-        """As the counterpart's."""
         return self._each(self._aio.iter_arrow(*args, **kwargs))
 
     def _each(self, batches: AsyncGenerator[ResultT, None]) -> Iterator[ResultT]:
@@ -621,7 +731,7 @@ class Reading:
 
 
 class Server:
-    """What `Client.serve` gives when it is entered."""
+    """A running server, which the context manager of `Client.serve` returns."""
 
     def __init__(self, aio: request_reply.Server, worker: LoopCalls) -> None:
         self._aio, self._worker = aio, worker
@@ -630,7 +740,12 @@ class Server:
 
 
 class Client(_Blocking, aio=aio_client.Client):
-    """As `streamlog.client.Client`; a context manager, whose end closes all that it made."""
+    """The blocking entry point to a cluster, with one set of connections and settings.
+
+    A client creates producers, consumers, queues, admins and readings. It also schedules records
+    and sends requests. Use it as a context manager: leaving the block closes everything that it
+    created. Several threads may share it.
+    """
 
     _what = "client"
     _aio: aio_client.Client
@@ -641,20 +756,22 @@ class Client(_Blocking, aio=aio_client.Client):
         self._aio = self._make(partial(aio_client.Client, *args, **kwargs))
         self._made: WeakSet[_Blocking] = WeakSet()
         self._calls_made: WeakSet[LoopCalls] = WeakSet()
-        """Of all that it made: who is collected before he is closed still ends by himself."""
+        """The loop handles of all created objects. One that is garbage-collected still closes
+        itself.
+        """
         self._end = partial(_end_client, self._aio, self._calls_made)
         self._worker.ends_by(self, self._end)
 
+    @documented_as(aio_client.Client.producer)
     def producer(self, **options: Any) -> Producer:
-        """A producer; `options` as of `Producer`."""
         return self._own(Producer, options)
 
+    @documented_as(aio_client.Client.consumer)
     def consumer(self, **options: Any) -> Consumer:
-        """A consumer; `options` as of `Consumer`."""
         return self._own(Consumer, options)
 
+    @documented_as(aio_client.Client.queue)
     def queue(self, name: str, **options: Any) -> Queue:
-        """Return the queue with this `name`, to send or receive. `options` are those of `Queue`."""
         queue = self._own(Queue, {"name": name, **options})
         self._aio._share_sending(queue._aio, options)  # noqa: SLF001 - their other halves
         return queue
@@ -671,7 +788,22 @@ class Client(_Blocking, aio=aio_client.Client):
         queue: str = "",
         concurrency: int = 16,
     ) -> Iterator[Server]:
-        """As the counterpart's, with `topic` and `queue`; the `handler` runs in `concurrency` threads."""
+        """Answer the requests sent to a topic, for the duration of a `with` block.
+
+        On entry this creates the topic, the topic TOPIC.replies and the queue, if they are missing.
+        `request` has an example.
+
+        Args:
+            topic: The topic that receives the requests.
+            handler: A plain function that takes the request as a `Message` and returns the reply as
+                bytes or None. If it raises, the requester gets RequestFailed.
+            queue: The queue that distributes the requests. Servers that use the same queue share
+                the work. The default is TOPIC.servers.
+            concurrency: The number of threads that run the handler, 1 to 1,000 (default 16).
+
+        Yields:
+            The running server. Its `wait` method blocks until it ends.
+        """
         concurrency = thread_count(handler, concurrency)
         with HandlerThreads("streamlog server") as threads, exit_on_sigterm():
             handle = in_threads(threads, handler)
@@ -686,8 +818,8 @@ class Client(_Blocking, aio=aio_client.Client):
             if not self._worker.is_closed:
                 self._worker.run(aio.__aexit__(None, None, None))
 
+    @documented_as(aio_client.Client.admin)
     def admin(self) -> Admin:
-        """Administration."""
         return self._own(Admin, {})
 
     schedule = _waits(aio_client.Client.schedule)
@@ -698,13 +830,11 @@ class Client(_Blocking, aio=aio_client.Client):
 
     @_like(aio_client.Client.read)  # type: ignore[arg-type]  # which an option `self` would break
     def read(self, *args: Any, **kwargs: Any) -> Reading:
-        """As the counterpart's."""
         self._worker.check()
         return Reading(self._aio.read(*args, **kwargs), self)
 
     @_like(aio_client.Client.read_splits)  # type: ignore[arg-type]  # as above
     def read_splits(self, *args: Any, **kwargs: Any) -> Reading:
-        """As the counterpart's."""
         self._worker.check()
         return Reading(self._aio.read_splits(*args, **kwargs), self)
 
@@ -747,15 +877,14 @@ class Client(_Blocking, aio=aio_client.Client):
 
 
 async def _end_client(aio: aio_client.Client, made: Iterable[LoopCalls]) -> None:
-    """The connections end after those that use them."""
+    """Close the objects that a client has created, and then the connections that they use."""
     ending = [each.end_in_background() for each in list(made) if not each.is_closed]
     await asyncio.gather(*map(asyncio.wrap_future, ending), return_exceptions=True)
     await aio.close()
 
 
 def _parts_of(name: str, client: object) -> tuple[LoopCalls, Any]:
-    """Where the counterpart of a blocking client lives, and the counterpart. Raises TypeError for
-    others."""
+    """Return the loop handle and the counterpart of a blocking object. Raises TypeError."""
     calls = getattr(client, "_worker", None)
     if not isinstance(calls, LoopCalls):
         raise TypeError(f"{name} is {client!r}; give one of streamlog.client.sync")
@@ -763,19 +892,54 @@ def _parts_of(name: str, client: object) -> tuple[LoopCalls, Any]:
 
 
 class Worker:
-    """Hands each record of a group consumer to a handler, in a thread of a pool.
+    """Runs a handler on the records of a consumer group in threads, in order per key.
+
+    The worker commits an offset only when all records before it are done. A handler may see a
+    record again after a crash, or if its partition moved to another member before the commit.
+    `handler` and `on_error` run in the worker's threads. `key` runs in the shared background thread
+    and must not block.
 
     Args:
-        consumer: of a group, made with `auto_commit_ms=None`; nobody else reads from it meanwhile.
-        handler: Called with each record in one of the threads; it may wait, and use blocking
+        consumer: A blocking consumer with a `group` and `auto_commit_ms=None`. Nothing else may
+            read from it while the worker runs.
+        handler: A plain function that takes a `ConsumerRecord`. It may block, and may use blocking
             clients.
-        concurrency: Threads, 1 to 1,000.
-        key, max_in_flight, on_error, commit_ms, max_attempts, dead_letter_topic: As at
-            `streamlog.client.Worker`. `on_error` is called in one of the threads, `key` in that of
-            the event loop: it must not wait.
-        producer: A blocking one, for dead letters; default: the worker makes one.
+        concurrency: The number of threads, 1 to 1,000 (default 16).
+        key: A function that returns a record's ordering key. Records of one partition with the same
+            key are handled one at a time, in order. Records whose key is None are handled in any
+            order. The default is the record's own key.
+        max_in_flight: The most records that may be read but unfinished, 1 to 1,000,000 (default
+            1,000). A partition is paused while this many of its records wait behind an unfinished
+            one.
+        on_error: What to do when the handler raises. "stop" (the default) ends `run` once the
+            record has had its attempts. A function receives the record and the exception, and
+            returns "retry", "skip" (the record counts as done), "dead_letter" or "stop". The pause
+            before a retry grows from 50 ms to 5 s, and records with the same key wait.
+        commit_ms: The interval between commits, 10 to 60,000 ms (default 1,000) or a timedelta.
+        max_attempts: The most attempts per record, 1 to 1,000. After the last one the record
+            becomes a dead letter, or `run` ends if there is no `dead_letter_topic`. The default is
+            5 with a `dead_letter_topic`. Without one, only `on_error` decides by default.
+        dead_letter_topic: The topic for records that have used up their attempts or cannot be
+            deserialized. They are copied unchanged, with `streamlog.dlq.*` headers that give their
+            origin and the error. A record counts as done when its copy is acknowledged.
+        producer: A blocking producer for dead letters. By default the worker creates one.
 
-    Raises ValueError when an argument is out of its range.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An argument is out of range, or `producer` is given without `dead_letter_topic`.
+
+    Example:
+        ```python
+        from streamlog.client.sync import Consumer, Worker
+
+        def handle(record):
+            print(record.key, record.value)
+
+        with Consumer(
+            "127.0.0.1:9092", group="shipping", topics=["orders"], auto_commit_ms=None
+        ) as consumer:
+            Worker(consumer, handle, concurrency=8).run()
+        ```
     """
 
     def __init__(
@@ -811,10 +975,16 @@ class Worker:
         )
 
     def run(self) -> None:
-        """Work until `stop`, until the consumer is closed, or until a handler fails for good.
+        """Handle records until `stop` is called, the consumer is closed, or a record fails finally.
 
         Ctrl-C, SIGTERM and an exit inside a handler also end the work. In every case the running
-        handlers finish and what is done is committed. A second Ctrl-C does not wait for them.
+        handlers finish, and the finished records are committed. A second Ctrl-C does not wait for
+        them.
+
+        Raises:
+            Exception: The handler's exception, if it stopped the worker.
+            ClientError: Reading failed, or the final commit did.
+            WrongUse: The worker has run before, or the consumer commits automatically.
         """
         if self._threads is not None:
             raise WrongUse("a worker runs once; make another one")
@@ -822,7 +992,7 @@ class Worker:
             self._calls.run_worker(self._aio.run(), self._aio.stop)
 
     def stop(self) -> None:
-        """End `run` as soon as the handlers that run now have returned; from any thread."""
+        """End `run` when the running handlers have finished. Any thread may call this."""
         self._calls.stop_soon(self._aio.stop)
 
     async def _handle(self, record: ConsumerRecord) -> None:

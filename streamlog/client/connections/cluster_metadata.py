@@ -1,13 +1,14 @@
-"""What the client knows of the cluster: nodes, topics, partitions and who leads them.
+"""The client's cache of the cluster's nodes, topics, partitions and leaders.
 
-Knowledge comes from GetMetadata, which any node answers, and from hints in the answers of
-leaders. It is refreshed when something contradicts it and once in a while.
+The cache is filled from GetMetadata, which any node answers, and from hints in leaders' responses.
+It is refreshed periodically, and whenever something contradicts it.
 
-One question at a time is under way, and whoever waits shares its answer; while none comes, each
-waits for as long as he has, and no longer. Those who look for a topic ask for what is not known.
+Only one metadata request runs at a time, and all waiting callers share its response. Each caller
+waits only for its own timeout. A caller that looks for a topic asks only for the topics that are
+unknown.
 
-Invariant: the term of a partition's known leader never goes down; an answer with a lower term
-is older news than what is known, and is ignored.
+Invariant: the term of a partition's known leader never decreases. A response with a lower term is
+stale and is ignored.
 """
 
 from __future__ import annotations
@@ -55,12 +56,14 @@ METADATA_AGE_MS_MAX: Final = 60_000
 """A refresh at least this often finds new partitions and moved nodes."""
 REFRESH_SPACING_MS_FIRST: Final = 20
 REFRESH_SPACING_MS_MAX: Final = 250
-"""Between refreshes while leaders are missing; bounds the load of an election."""
+"""The longest pause between refreshes while leaders are missing. Pausing limits the load during an
+election.
+"""
 PATIENCE_MS_FIRST: Final = 1_000
-"""With a node that does not answer what another one can answer, too."""
+"""The first timeout per node for a request that another node could also answer."""
 TOPICS_PER_QUESTION_MAX: Final = 1_000
 TOPIC_NAME_CHARACTERS_MAX: Final = 249
-"""No topic has a longer name; asked for with others, it could make the request too large."""
+"""The longest valid topic name. A longer one could make a shared request too large."""
 
 PartitionId = tuple[int, int]
 """Topic id and partition number."""
@@ -70,7 +73,7 @@ _FoundT = TypeVar("_FoundT")
 
 @dataclass(slots=True)
 class PartitionView:
-    """A partition's leader as far as known; node id 0: none."""
+    """The known leader of a partition. A node id of 0 means that none is known."""
 
     leader_node_id: int = 0
     leader_term: int = 0
@@ -78,7 +81,7 @@ class PartitionView:
 
 @dataclass(slots=True)
 class TopicView:
-    """A topic as last heard of."""
+    """The cached metadata of a topic."""
 
     name: str
     topic_id: int
@@ -86,23 +89,38 @@ class TopicView:
     routing_partitions: int
     routing_epoch: int
     retention_ms: int = 0
-    """0: records are kept however old they are, or it is not known."""
+    """The topic's retention, or 0 if it is unlimited or unknown."""
     partitions: list[PartitionView] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class CallPolicy:
-    """How long the client tries, in milliseconds. A timedelta is converted."""
+    """The timeouts for a client's calls to the cluster.
+
+    Each time is a number of milliseconds, 0 or more, or a timedelta.
+
+    Args:
+        request_timeout_ms: The timeout of one attempt at one node (default 10,000).
+        total_timeout_ms: The timeout of a whole call, over all nodes and retries (default 30,000).
+        unknown_topic_wait_ms: How long to keep looking for an unknown topic before raising
+            TopicUnknown (default 1,000). A new topic takes a moment to reach every node.
+        bootstrap_first: If True, ask the bootstrap addresses before other nodes. This suits a
+            client that runs next to one node and should see what that node knows.
+
+    Example:
+        ```python
+        from streamlog.client import CallPolicy, Client
+
+        impatient = CallPolicy(request_timeout_ms=1_000, total_timeout_ms=3_000)
+        async with Client("127.0.0.1:9092", policy=impatient) as client:
+            print(await client.admin().list_topics())
+        ```
+    """
 
     request_timeout_ms: float = 10_000
-    """One call."""
     total_timeout_ms: float = 30_000
-    """One question, over all nodes and retries."""
     unknown_topic_wait_ms: float = 1_000
-    """A topic just created may not be known everywhere at once."""
     bootstrap_first: bool = False
-    """Ask the bootstrap addresses before others: whoever lives beside a node asks that one, and
-    learns at once what it knows."""
 
     def __post_init__(self) -> None:
         for name in ("request_timeout_ms", "total_timeout_ms", "unknown_topic_wait_ms"):
@@ -111,7 +129,7 @@ class CallPolicy:
 
 
 class ClusterMetadata:
-    """Bootstrap, refresh, and calls that any node can answer."""
+    """Caches the cluster's metadata, and makes the calls that any node can answer."""
 
     def __init__(
         self,
@@ -131,17 +149,17 @@ class ClusterMetadata:
         self._topics: dict[str, TopicView] = {}
         self._names: dict[int, str] = {}
         self._tracked: dict[str, None] = {}
-        """Topics that were found once, and are kept fresh, also when they are made anew."""
+        """The topics that were found once. They are kept fresh, even if they are recreated."""
         self._sought: dict[str, None] = {}
-        """Topics that somebody waits for."""
+        """The topics that a caller is waiting for."""
         self._errors: dict[str, ClientError] = {}
         self._listeners: list[Callable[[], None]] = []
         self._turn = int(self.environment.random.random() * 1024)
         self._answers = 0
         self._refreshes = 0
-        """Those of the answers that were about all tracked topics."""
+        """The number of responses that covered all tracked topics."""
         self._unanswered: ClientError | None = None
-        """Why the last call was not answered by the node that was tried last."""
+        """The error of the most recent attempt, if no node has answered since."""
         self._login_error: ClientError | None = None
         """Why the last refresh was refused."""
         self._asking = asyncio.Lock()
@@ -150,31 +168,34 @@ class ClusterMetadata:
     # What is known -------------------------------------------------------------------------
 
     def known_topic(self, name: str) -> TopicView | None:
-        """The topic if it is known; asks nobody."""
+        """Return the topic from the cache, or None."""
         return self._topics.get(name)
 
     def topic_error(self, name: str) -> ClientError | None:
-        """What the newest answer said instead of describing the topic."""
+        """Return the error that the newest response gave for this topic, if any."""
         return self._errors.get(name)
 
     def name_of(self, topic_id: int) -> str:
-        """Of a known topic; else empty."""
+        """Return the name of a cached topic, or ""."""
         return self._names.get(topic_id, "")
 
     def denial(self, name: str) -> ClientError | None:
-        """Why the client is not told who leads the topic, if that is for lack of a login or right."""
+        """Return the login or permission error that hides this topic's leaders, if any."""
         error = self._errors.get(name)
         return self._login_error or (error if isinstance(error, PermissionDenied) else None)
 
     def leader_address(self, topic_id: int, partition: int) -> str | None:
-        """host:port of the partition's leader, None while none is known."""
+        """Return the "host:port" of a partition's leader, or None if none is known."""
         view = self._partition(topic_id, partition)
         return self._addresses.get(view.leader_node_id) if view is not None else None
 
     def note_leader(
         self, topic_id: int, partition: int, *, node_id: int, term: int, address: str = ""
     ) -> bool:
-        """Take a leader told by a node; True when it is news. Lower terms are ignored."""
+        """Record a leader that a node reported, and return whether it is new.
+
+        A lower term than the known one is ignored.
+        """
         view = self._partition(topic_id, partition)
         if view is None or term < view.leader_term or node_id == 0:
             return False
@@ -188,7 +209,7 @@ class ClusterMetadata:
         return is_news
 
     def note_not_leader(self, topic_id: int, partition: int, error: ClientError) -> bool:
-        """Take the hint of a NOT_LEADER error; True when it named a new leader."""
+        """Record the hint in a NOT_LEADER error, and return whether it named a new leader."""
         try:
             node_id = int(error.metadata.get("leader_node_id", "0"))
             term = int(error.metadata.get("leader_term", "0"))
@@ -206,11 +227,11 @@ class ClusterMetadata:
     # Asking --------------------------------------------------------------------------------
 
     def on_change(self, listener: Callable[[], None]) -> None:
-        """Call back after each refresh."""
+        """Register a function to call after each refresh."""
         self._listeners.append(listener)
 
     def request_refresh(self) -> None:
-        """Something contradicted what is known; `keep_fresh` asks again soon."""
+        """Have `keep_fresh` refresh soon, because something contradicted the cache."""
         self._refresh_wanted.set()
 
     async def topic(
@@ -221,17 +242,18 @@ class ClusterMetadata:
         since_ms: float | None = None,
         timeout_ms: float | None = None,
     ) -> TopicView:
-        """The topic, asked for when it is not known, or is known with fewer partitions.
+        """Return a topic, asking the cluster if it is unknown or has fewer than `partitions`.
 
-        Some may have been added a moment ago, and not every node knows it yet; after
-        `unknown_topic_wait_ms` the topic is returned with those it has. Times count from
-        `since_ms` of the monotonic clock; default: now.
+        New partitions take a moment to reach every node. After `unknown_topic_wait_ms` the topic is
+        returned with the partitions that it has. Timeouts count from `since_ms` on the monotonic
+        clock, or from now.
 
         Raises:
-            TopicUnknown: no node knows it after `unknown_topic_wait_ms`.
-            ConnectionLost: no node answered within `timeout_ms`; default: `total_timeout_ms`.
-            ClientError: the name is not allowed (INVALID_TOPIC_NAME).
-            TypeError, ValueError: it is no name at all.
+            TopicUnknown: No node knows the topic after `unknown_topic_wait_ms`.
+            ConnectionLost: No node answered within `timeout_ms` (default `total_timeout_ms`).
+            ClientError: The name is not allowed (INVALID_TOPIC_NAME).
+            TypeError: The name is not a string.
+            ValueError: The name is empty.
         """
         if len(topic_name(name)) > TOPIC_NAME_CHARACTERS_MAX:
             raise rejected(
@@ -271,7 +293,7 @@ class ClusterMetadata:
         return view
 
     async def by_current_ids(self, look_up: Callable[[], Awaitable[_FoundT]]) -> _FoundT:
-        """Repeats it once when a topic is gone: it may have been made anew since its id was learned."""
+        """Run a lookup, and repeat it once if a topic was recreated since its id was cached."""
         remembered = list(self._names)
         try:
             return await look_up()
@@ -285,8 +307,10 @@ class ClusterMetadata:
     async def partition_ids(
         self, pairs: Iterable[TopicPartition]
     ) -> dict[TopicPartition, PartitionId]:
-        """Topic ids and numbers of partitions. Raises ValueError for a number that the topic does
-        not have, and what `topic` raises."""
+        """Resolve partitions to (topic id, number) pairs.
+
+        Raises ValueError for a partition that does not exist, and whatever `topic` raises.
+        """
         ids: dict[TopicPartition, PartitionId] = {}
         for pair in pairs:
             topic = await self.topic(pair.topic, partitions=pair.partition + 1)
@@ -299,16 +323,16 @@ class ClusterMetadata:
         return ids
 
     async def refresh(self) -> None:
-        """Ask some node about all tracked topics, or share the answer to whoever does already.
+        """Refresh all tracked topics, or share the response to a refresh that is running.
 
-        Raises ClientError when none came within `total_timeout_ms`.
+        Raises ClientError if no node answers within `total_timeout_ms`.
         """
         await self._ask(self._refreshes, self.policy.total_timeout_ms, everything=True)
 
     async def _ask(self, seen: int, timeout_ms: float, *, everything: bool = False) -> None:
-        """Ask about what is sought, or about everything, unless more than `seen` such answers came.
+        """Request the sought topics, or all, unless such a response has arrived since `seen`.
 
-        Raises ClientError when none came in time.
+        Raises ClientError if no node answers in time.
         """
         try:
             async with asyncio.timeout(max(0, timeout_ms) / 1_000), self._asking:
@@ -327,7 +351,7 @@ class ClusterMetadata:
             listener()
 
     async def _learn(self, topics: Mapping[str, None]) -> None:
-        """However long it takes."""
+        """Request and cache the metadata of these topics, without a timeout."""
         names = sorted(topics)
         relevant = {**self._sought, **self._tracked}
         self._errors = {name: error for name, error in self._errors.items() if name in relevant}
@@ -347,7 +371,7 @@ class ClusterMetadata:
         return ConnectionLost("no node answered in time", code=UNAVAILABLE, retriable=True)
 
     async def keep_fresh(self) -> None:
-        """Refresh on request and with age, until cancelled; the owner of the client runs it."""
+        """Refresh on request and periodically, until cancelled. The cache's owner runs this."""
         backoff = Backoff(REFRESH_SPACING_MS_FIRST, REFRESH_SPACING_MS_MAX, self.environment.random)
         now_ms = self.environment.clock.monotonic_ms
         while True:
@@ -382,10 +406,12 @@ class ClusterMetadata:
     ) -> ResponseT:
         """Call a method that any node answers, trying nodes in turn until the total timeout.
 
-        A failure that may have taken effect is retried only when the call is idempotent. Then a
-        node that says nothing is also left soon for the next one, and given more time each round.
-        `wait_ms`: so long the node may hold the call on purpose; each try gets it on top.
-        Raises the last ClientError; TlsFailed at once when no node ever answered, and all fail so.
+        A failure that may have taken effect is retried only if the call is idempotent. An
+        idempotent call also leaves a silent node quickly, and allows more time in each round.
+        `wait_ms` is how long the node may hold the call on purpose, and is added to each attempt.
+
+        Raises the last ClientError. Raises TlsFailed at once if no node has ever answered and all
+        fail in that way.
         """
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
         patience = Patience(self.environment, total_ms)
@@ -421,8 +447,10 @@ class ClusterMetadata:
                 raise error or self._no_answer()
 
     def _candidates(self) -> list[Connection]:
-        """Live nodes first, each time beginning with another, then the bootstrap addresses; or the
-        other way round, as the policy says."""
+        """Return the live nodes in rotating order, and then the bootstrap addresses.
+
+        With `bootstrap_first`, the bootstrap addresses come first.
+        """
         self._turn += 1
         live = [self._addresses[node_id] for node_id in self._live if node_id in self._addresses]
         order: dict[str, None] = {}
@@ -477,7 +505,7 @@ class ClusterMetadata:
 
 
 def _more_telling(new: ClientError, old: ClientError | None) -> ClientError:
-    """The newer one, unless mere silence would hide what is wrong with certificates or tokens."""
+    """Return the newer error, unless a mere timeout would hide a TLS or token problem."""
     if old is None or type(new) is not ConnectionLost:
         return new
     if isinstance(old, TlsFailed) or old.reason == Reason.AUTHENTICATION_UNAVAILABLE.name:
@@ -486,14 +514,14 @@ def _more_telling(new: ClientError, old: ClientError | None) -> ClientError:
 
 
 def call_policy(policy: CallPolicy | None) -> CallPolicy:
-    """The one given, or the default. Raises TypeError."""
+    """Return the given policy, or the default one. Raises TypeError."""
     if policy is not None and not isinstance(policy, CallPolicy):
         raise TypeError(f"policy is {policy!r}, of type {type(policy).__name__}; give a CallPolicy")
     return policy or CallPolicy()
 
 
 def parse_bootstrap(bootstrap: str | Sequence[str]) -> tuple[str, ...]:
-    """Addresses from "host:port,host:port" or a sequence. Raises TypeError, ValueError."""
+    """Parse "host:port,host:port" or a sequence of addresses. Raises TypeError or ValueError."""
     wanted = "host:port,host:port"
     if isinstance(bootstrap, bytes) or not isinstance(bootstrap, Iterable):
         raise TypeError(

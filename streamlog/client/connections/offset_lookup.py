@@ -1,4 +1,4 @@
-"""Offsets by position or by time, and records at offsets, asked of each partition's leader."""
+"""Looks up offsets by position or time, and records by offset, at each partition's leader."""
 
 from __future__ import annotations
 
@@ -22,22 +22,28 @@ from streamlog.v1.log_service_pb2 import (
 
 
 class OffsetAtTime(NamedTuple):
-    """An offset, and the timestamp of the record there (None when there is none)."""
+    """The result of an offset lookup.
+
+    Attributes:
+        offset: The offset that was found.
+        timestamp_ms: The timestamp of the record at that offset in Unix milliseconds, or None if
+            the lookup found no record.
+    """
 
     offset: int
     timestamp_ms: int | None
 
 
 class RecordAt(NamedTuple):
-    """The first record at or after an offset, and the log that it is in."""
+    """The first record at or after an offset, with the bounds of its log."""
 
     offset: int
-    """The record's; where none follows, the one that was asked for or the end."""
+    """The record's offset. If there is no record, it is the requested offset or the end."""
     timestamp_ms: int | None
-    """The record's; None when none follows."""
+    """The record's timestamp, or None if there is no record."""
     start_offset: int
     end_offset: int
-    """Committed, exclusive, as the leader alone knows it: an election may have moved it on."""
+    """The exclusive committed end as this leader knows it. A newer leader may be further ahead."""
 
 
 Position = str | int
@@ -55,7 +61,7 @@ def _spec(position: Position) -> tuple[OffsetSpec, int]:
 
 
 class OffsetLookup:
-    """ListOffsets of many partitions."""
+    """Calls ListOffsets for many partitions at once."""
 
     def __init__(self, calls: LeaderCalls) -> None:
         self._calls = calls
@@ -63,7 +69,7 @@ class OffsetLookup:
     async def find(
         self, partitions: Sequence[PartitionId], position: Position
     ) -> list[OffsetAtTime]:
-        """Offsets of the partitions, in their order. Raises what LeaderCalls.each raises."""
+        """Return the offsets in the order of `partitions`. Raises as `LeaderCalls.each` does."""
         spec, timestamp_ms = _spec(position)
         queries = {
             (topic_id, partition): OffsetQuery(
@@ -77,8 +83,10 @@ class OffsetLookup:
     async def records_at(
         self, offsets: Mapping[PartitionId, int], timeout_ms: float
     ) -> dict[PartitionId, RecordAt]:
-        """Records at or after offsets, of the partitions that are answered for in time. Raises
-        ClientError for what asking again would not help."""
+        """Return the first record at or after each offset, where the leader answers in time.
+
+        Raises ClientError for a failure that a retry would not fix.
+        """
         queries = {
             (topic_id, partition): OffsetQuery(
                 topic_id=topic_id, partition=partition, spec=OFFSET_SPEC_RECORD, offset=offset

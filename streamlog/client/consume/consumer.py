@@ -1,14 +1,10 @@
-"""The consumer: records of partitions that it is assigned, or that its group gives it.
+"""The consumer, which reads partitions that the application or a consumer group assigns to it.
 
-    async with Consumer("127.0.0.1:9092", group="billing", topics=["events"]) as consumer:
-        async for record in consumer:
-            print(record.offset, record.value)
+`fetcher` receives stored batches in order. `record_source` decodes them on demand. `placement`
+decides where each partition starts. The `groups` package adds membership and commits. The methods
+for positions are in `position_calls`, and those for consumer groups are in `groups.calls`.
 
-Neighbours: `fetcher` brings stored batches in order, `record_source` decodes them when the
-application asks, `placement` decides where a partition is begun, `groups` what a group adds. The
-calls about positions are in `position_calls`, those about groups in `groups.calls`.
-
-Invariant: `position` is the offset after the last record that was handed out.
+Invariant: `position` is the offset after the last record that was returned to the application.
 """
 
 from __future__ import annotations
@@ -53,63 +49,97 @@ _NUMBERS: Final = (int, float)
 
 
 class StoredBatch(NamedTuple):
-    """A batch as it is stored; control batches, which hold no records, included."""
+    """An undecoded batch of a partition. It may be a control batch, which has no records."""
 
     topic: str
     partition: int
     from_offset: int
-    """Records below were not asked for: the position lay within the batch."""
+    """The consumer's position. Records of the batch below this offset were not requested."""
     batch: RecordBatch
 
     @property
     def end_offset(self) -> int:
-        """Exclusive."""
+        """The offset after the batch's last record."""
         return self.batch.base_offset + self.batch.last_offset_delta + 1
 
 
 class Consumer(GroupCalls):
-    """Reads partitions; an asynchronous context manager.
+    """Reads records from partitions, alone or as a member of a consumer group.
+
+    With `group` and `topics`, the members of the consumer group share the partitions, and each
+    resumes from the committed offsets. Otherwise, choose the partitions with `assign`. A record
+    counts as processed when you ask for the next one, and automatic commits cover only processed
+    records. After a crash, records may therefore be delivered again.
+
+    Use the consumer as an asynchronous context manager, and iterate over it to get records. It
+    belongs to the event loop that first uses it. For threads and scripts, use
+    `streamlog.client.sync.Consumer`.
 
     Args:
-        bootstrap: "host:port,host:port" of some nodes.
-        group: Name of the consumer group to read with, or to commit to; None: by assignment.
-        topics, pattern: What to subscribe to: names, and a pattern for whole names. With neither,
-            the consumer only commits what it is assigned, while the group has no members.
-        wait_for_topics: Topics that do not exist yet are read once they do, from their start; else
-            the consumer is refused with TopicUnknown.
-        instance_id: Of a static member: the same after a restart, and then it keeps its partitions.
-        assignor: "sticky", "range", or "" for no preference.
-        session_timeout_ms: Without a sign of life for so long, others get the partitions; 1,000 to
-            1,800,000, 0: 45,000.
-        rebalance_timeout_ms: How long a member may take to give up partitions; 1,000 to 3,600,000,
-            0: 60,000.
-        auto_commit_ms: How often to commit what is done; None: only by `commit`.
-        on_assigned, on_revoked, on_lost: Called with lists of partitions: that are about to be
-            read, that are about to be given up (to commit them is still possible), that somebody
-            else may have. Functions or coroutine functions; one at a time. What they raise, the
-            next call that reads raises.
-        prefetch_bytes: Most that a leader may send ahead, 64 KiB to 1 GiB.
-        response_bytes: Most in one response of a partition, 1 to 16 MiB.
-        min_bytes, max_wait_ms: A node waits for so much, but no longer than that.
-        rack: Read from replicas on nodes with this `rack`, followers too, while they are in sync.
-        no_position: Where to begin a partition that was assigned without a `start`.
-        below_start: What to do when the position was deleted by retention or a trim.
-        above_end: What to do when the log ends before the position. Each of the three is
-            "earliest", "latest", "error", a timedelta (so long ago, by timestamps) or a datetime.
-        on_reset: Called with each PositionReset that one of the last two policies made; it is
-            logged as well.
-        key_deserializer, value_deserializer: Make keys and values of bytes.
-        client_id: For the nodes' logs.
-        policy: How long calls are tried.
-        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
-        environment: Transport, clock and randomness; default: the real ones.
+        bootstrap: The addresses of one or more nodes, as "host:port,host:port" or as a list. The
+            client discovers the other nodes through them.
+        group: The name of the consumer group. Without `topics` and `pattern`, the consumer does not
+            join it and only commits offsets to it, which works while it has no members.
+        topics: The topics to subscribe to. This needs a `group`.
+        pattern: A regular expression. The consumer also subscribes to topics whose whole name
+            matches it. This needs a `group`.
+        wait_for_topics: If True, a topic that does not exist yet is read from its start once it is
+            created. By default the consumer fails with TopicUnknown.
+        instance_id: A stable id that makes this consumer a static member. It keeps its partitions
+            across a restart within the session timeout.
+        assignor: The preferred way to divide the partitions, "sticky" or "range". By default the
+            consumer has no preference.
+        session_timeout_ms: The time without a heartbeat after which other members get the
+            partitions, 1,000 to 1,800,000 ms. The default, 0, means 45,000.
+        rebalance_timeout_ms: How long the member may take to give up partitions, 1,000 to 3,600,000
+            ms. The default, 0, means 60,000.
+        auto_commit_ms: The interval between automatic commits, 1 to 3,600,000 ms (default 5,000).
+            None turns them off.
+        on_assigned: A callback that receives a list of partitions before they are first read. The
+            three group callbacks run one at a time. If one raises, the next call that reads raises
+            that exception.
+        on_revoked: A callback that receives partitions before they are given up. It can still
+            commit their offsets.
+        on_lost: A callback that receives partitions that another member may already own.
+        prefetch_bytes: The most data that each leader may send ahead, 64 KiB to 1 GiB (default 16
+            MiB).
+        response_bytes: The most data per partition in one response, 1 byte to 16 MiB (default 1
+            MiB).
+        min_bytes: The amount of data that a node waits for before it responds, 0 (the default) to
+            64 MiB.
+        max_wait_ms: The longest that a node waits for `min_bytes`, 0 to 60,000 ms (default 500).
+        rack: Read from replicas in this rack, including followers, while they are in sync. By
+            default the consumer reads from leaders.
+        no_position: Where to start a partition that has neither a committed offset nor a `start`.
+            Give "earliest" (the default), "latest", "error", a datetime with a time zone, or a
+            timedelta that means this long ago.
+        below_start: Where to continue if retention or a trim has deleted the records at the
+            position. It takes the same values. The default, "error", raises OffsetOutOfRange.
+        above_end: Where to continue if the position is after the end of the partition. It takes the
+            same values. The default, "error", raises OffsetOutOfRange.
+        on_reset: A function that receives a `PositionReset` whenever `below_start` or `above_end`
+            moves a position. The reset is also logged.
+        key_deserializer: A function that converts a key from bytes. It is not called for None.
+        value_deserializer: The same for values.
+        client_id: A name for this client in the nodes' logs.
+        policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
+        security: The TLS and login settings. By default they are read from environment variables
+            such as `STREAMLOG_CA_FILE`.
+        environment: A replacement for the network, the clock and the random numbers, for tests and
+            simulations. Applications leave it out.
 
-    What many methods take:
-        partition, partitions: Pairs (topic, number).
-        timeout_ms: How long to wait when nothing is there.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An argument is out of range, or `topics` or `pattern` is given without `group`.
 
-    It belongs to the event loop of its first use; see `streamlog.client.sync` for threads and
-    scripts. Raises ValueError when an argument is out of its range.
+    Example:
+        ```python
+        from streamlog.client import Consumer
+
+        async with Consumer("127.0.0.1:9092", group="billing", topics=["orders"]) as consumer:
+            async for record in consumer:
+                print(record.partition, record.offset, record.value)
+        ```
     """
 
     def __init__(
@@ -223,18 +253,25 @@ class Consumer(GroupCalls):
         await self.end(leave=True, finished=error is None)
 
     async def close(self, *, leave: bool = True) -> None:
-        """Stop reading. With a group: what was handed out is done, unless an exception is being
-        handled; `on_revoked` is called, offsets are committed if that is automatic, and the group
-        gives the partitions to others at once.
+        """Stop reading, leave the consumer group, and disconnect.
+
+        A member calls `on_revoked` and, with automatic commits, commits its progress. The records
+        that were returned last count as processed, unless an exception is being handled.
 
         Args:
-            leave: False: the group keeps them for this member until its session expires, for a
-                static one that will be back.
+            leave: If True (the default), other members get the partitions at once. If False, the
+                partitions stay reserved until the session expires, which suits a static member that
+                is about to restart.
         """
         await self.end(leave=leave, finished=sys.exc_info()[1] is None)
 
     async def end(self, *, leave: bool, finished: bool) -> None:
-        """As `close` with `leave`; `finished` says whether what was handed out is done."""
+        """Close the consumer, and state explicitly whether the last records were processed.
+
+        Args:
+            leave: Whether to leave the consumer group, as in `close`.
+            finished: Whether the records that were returned last count as processed.
+        """
         if self._closed or self._closing:
             return
         self._home.check()
@@ -250,9 +287,25 @@ class Consumer(GroupCalls):
     # Records.
 
     async def getone(self, *, timeout_ms: Milliseconds | None = None) -> ConsumerRecord | None:
-        """The next record; None when none came within the timeout (default: wait for ever).
+        """Return the next record, waiting for one if necessary.
 
-        Raises WrongUse when it would wait for ever with nothing assigned, as all that read do.
+        Args:
+            timeout_ms: How long to wait, as milliseconds or a timedelta. The default is forever.
+
+        Returns:
+            The record, or None if none arrived in time.
+
+        Raises:
+            OffsetOutOfRange: A position is outside its partition, and the policy is "error".
+            RecordUndecodable: A deserializer failed.
+            WrongUse: The call would wait forever, because nothing is assigned or subscribed.
+            ClientError: Reading failed for another reason, such as TopicUnknown or DataCorrupt.
+
+        Example:
+            ```python
+            consumer.assign([("orders", 0)], start="earliest")
+            record = await consumer.getone(timeout_ms=1_000)
+            ```
         """
         lease = self.lease
         if lease is not None:
@@ -270,10 +323,27 @@ class Consumer(GroupCalls):
     async def getmany(
         self, *, max_records: int = 10_000, timeout_ms: Milliseconds = 0
     ) -> dict[TopicPartition, list[ConsumerRecord]]:
-        """Up to `max_records` that are there, by partition; waits up to the timeout for some.
+        """Return the records that have arrived, grouped by partition.
 
-        Raises ClientError: OffsetOutOfRange, DataCorrupt, TopicUnknown ...; ValueError when
-        `max_records` is below 1.
+        Args:
+            max_records: The most records to return, at least 1 (default 10,000).
+            timeout_ms: How long to wait if no record has arrived, as milliseconds or a timedelta.
+                The default, 0, does not wait.
+
+        Returns:
+            The records of each partition in offset order, or an empty dict if none arrived in time.
+
+        Raises:
+            ClientError: Reading failed for one of the reasons listed at `getone`.
+            ValueError: `max_records` is less than 1.
+
+        Example:
+            ```python
+            consumer.assign([("orders", 0)], start="earliest")
+            arrived = await consumer.getmany(max_records=500, timeout_ms=1_000)
+            for partition, records in arrived.items():
+                print(partition, len(records))
+            ```
         """
         taken: dict[TopicPartition, list[ConsumerRecord]] = {}
         left = whole_number("max_records", max_records, 1, OFFSET_MAX)
@@ -300,20 +370,40 @@ class Consumer(GroupCalls):
     async def next_records(
         self, *, timeout_ms: Milliseconds | None = None
     ) -> Iterator[ConsumerRecord] | None:
-        """The next records of one partition; None when none came within the timeout (default: wait
-        for ever). What is not taken from the iterator before another call is handed out again."""
+        """Return an iterator over the next records of one partition.
+
+        Records that you have not taken from the iterator before the next call are returned again.
+
+        Args:
+            timeout_ms: How long to wait, as milliseconds or a timedelta. The default is forever.
+
+        Returns:
+            The iterator, or None if no record arrived in time.
+
+        Raises:
+            ClientError: Reading failed for one of the reasons listed at `getone`.
+        """
         return await self._when_there(timeout_ms, self._source.iterate)
 
     async def batches(self) -> AsyncIterator[ConsumerBatch]:
-        """Runs of records of one partition, as they come, for ever."""
+        """Yield records in batches as they arrive, forever.
+
+        Yields:
+            Consecutive records of one partition.
+
+        Raises:
+            ClientError: Reading failed for one of the reasons listed at `getone`.
+        """
         while True:
             batch = await self._next(None, None)
             if batch is not None:
                 yield batch
 
     async def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
-        """Records one by one, for ever. Who leaves the loop and comes back, in whatever way, goes
-        on with the record after the last."""
+        """Yield records one by one, forever.
+
+        If you leave the loop, any later read continues with the next record.
+        """
         while True:
             records = await self.next_records()
             assert records is not None
@@ -331,8 +421,16 @@ class Consumer(GroupCalls):
                 yield record
 
     async def stored_batches(self) -> AsyncIterator[StoredBatch]:
-        """Batches as they are stored, for ever: for those who pass them on undecoded. Not to be
-        mixed with the other ways of reading. Raises ClientError."""
+        """Yield undecoded batches forever, for programs that only forward them.
+
+        Do not mix this with the other ways of reading.
+
+        Yields:
+            Each batch as it is stored, including control batches.
+
+        Raises:
+            ClientError: Reading failed.
+        """
         while True:
             await self._prepare()
             gate = self._source.gate
@@ -352,13 +450,13 @@ class Consumer(GroupCalls):
     async def _next(
         self, timeout_ms: Milliseconds | None, limit: int | None
     ) -> ConsumerBatch | None:
-        """The next batch; None when none came within the timeout."""
+        """Return the next batch, or None if none arrived within the timeout."""
         return await self._when_there(timeout_ms, partial(self._source.take, limit))
 
     async def _when_there(
         self, timeout_ms: Milliseconds | None, take: Callable[[], TakenT | None]
     ) -> TakenT | None:
-        """What `take` takes, as soon as there is something; None after the timeout."""
+        """Return the first result of `take` that is not None, or None after the timeout."""
         timeout_ms = as_ms(timeout_ms)
         if timeout_ms is not None and not isinstance(timeout_ms, _NUMBERS):
             check_range("timeout_ms", timeout_ms, -inf, inf, none=True)
@@ -384,7 +482,7 @@ class Consumer(GroupCalls):
         return taken
 
     def _check_assigned(self) -> None:
-        """Before a wait without end: raises WrongUse when nothing can come."""
+        """Raise WrongUse if an unlimited wait could never return a record."""
         if (self._group is None or not self._group.is_member) and self._placement.is_empty:
             raise WrongUse(
                 "the consumer would wait for ever: nothing is assigned to it; call assign, or"
@@ -392,7 +490,7 @@ class Consumer(GroupCalls):
             )
 
     async def _prepare(self) -> None:
-        """Before records are taken."""
+        """Mark earlier records as processed, and find start offsets, before records are taken."""
         self._check_usable()
         if self._group is not None:
             self._group.asked()

@@ -1,4 +1,4 @@
-"""Which partitions a consumer reads, and from where: the calls of Consumer about that.
+"""The methods of `Consumer` that choose partitions and positions.
 
 Invariant: an iteration over records ends before a position is read or moved.
 """
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class PositionCalls:
-    """Of a Consumer, which makes the parts."""
+    """The base class of `Consumer` for assignment and seeking. `Consumer` sets its attributes."""
 
     _home: Home
     _metadata: ClusterMetadata
@@ -44,14 +44,25 @@ class PositionCalls:
     _closed: bool
 
     def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
-        """Read these partitions and no others; those that are read already go on as they are.
+        """Replace the set of partitions that this consumer reads.
+
+        Partitions that were already assigned keep their positions.
 
         Args:
-            partitions: (topic, partition) pairs.
-            start: "earliest", "latest", an offset, a timedelta (so long ago) or a datetime; None:
-                where the group committed, else as the policy `no_position` says.
+            partitions: The partitions, as (topic, number) pairs.
+            start: Where to start the new partitions. Give "earliest", "latest", an offset, a
+                datetime with a time zone, or a timedelta that means this long ago. By default they
+                start at the consumer group's committed offset, or else where `no_position` says.
 
-        Raises PositionUnknown when that is "error"; WrongUse when the consumer subscribes.
+        Raises:
+            PositionUnknown: There is no start position, and `no_position` is "error".
+            WrongUse: The consumer subscribes to topics, so its consumer group assigns partitions.
+
+        Example:
+            ```python
+            numbers = await consumer.partitions_for("orders")
+            consumer.assign([("orders", number) for number in numbers], start="earliest")
+            ```
         """
         self._enter()
         pairs = topic_partitions(partitions)
@@ -60,33 +71,65 @@ class PositionCalls:
         self._placement.assign(pairs, start)
 
     async def partitions_for(self, topic: str) -> list[int]:
-        """Numbers of the partitions of `topic`. Raises TopicUnknown, ConnectionLost."""
+        """Return the partition numbers of a topic.
+
+        Args:
+            topic: The name of the topic.
+
+        Returns:
+            The numbers in ascending order, starting with 0.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ConnectionLost: No node answered.
+        """
         self._enter()
         return list(range(len((await self._metadata.topic(topic_name(topic))).partitions)))
 
     @property
     def assignment(self) -> list[TopicPartition]:
-        """Partitions that are read."""
+        """The partitions that are currently assigned to this consumer."""
         return self._placement.assignment
 
     async def seek(self, partition: tuple[str, int], offset: int) -> None:
-        """Go on from this `offset` of an assigned partition."""
+        """Move the position of an assigned partition.
+
+        Args:
+            partition: The partition, as a (topic, number) pair.
+            offset: The offset of the next record to read.
+
+        Raises:
+            ValueError: The partition is not assigned, or the offset is negative.
+        """
         self._enter()
         self._seek(topic_partition(partition), offset_number(offset))
 
     async def seek_to_beginning(self, *partitions: Partitions) -> None:
-        """Go on from the first offset; all assigned partitions when none is named."""
+        """Move assigned partitions to their oldest record.
+
+        Args:
+            *partitions: (topic, number) pairs, or one collection of pairs. The default is all
+                assigned partitions.
+        """
         await self._seek_all(partitions, "earliest")
 
     async def seek_to_end(self, *partitions: Partitions) -> None:
-        """Go on from the committed end; all assigned partitions when none is named."""
+        """Move assigned partitions to their end, so that only new records are read.
+
+        Args:
+            *partitions: (topic, number) pairs, or one collection of pairs. The default is all
+                assigned partitions.
+        """
         await self._seek_all(partitions, "latest")
 
     async def seek_to_time(self, times_ms: Mapping[tuple[str, int], TimeMs]) -> None:
-        """Go on from the first offset with this timestamp or a later one.
+        """Move assigned partitions to their first record at or after a time.
+
+        A partition without such a record moves to its end.
 
         Args:
-            times_ms: Unix milliseconds or a datetime with a time zone, by partition.
+            times_ms: The time for each (topic, number) pair, as Unix milliseconds or a datetime
+                with a time zone.
         """
         for time_ms, pairs in _by_time(by_partition("times_ms", times_ms)).items():
             await self._seek_all(pairs, time_ms)
@@ -104,7 +147,17 @@ class PositionCalls:
             self._group.progress.moved(pair)
 
     async def position(self, partition: tuple[str, int]) -> int:
-        """Offset after the last record that was handed out."""
+        """Return the position of an assigned partition.
+
+        Args:
+            partition: The partition, as a (topic, number) pair.
+
+        Returns:
+            The offset from which reading continues, which follows the last record returned.
+
+        Raises:
+            ValueError: The partition is not assigned.
+        """
         self._enter()
         pair = topic_partition(partition)
         if self._group is None or not self._group.is_member:
@@ -120,11 +173,25 @@ class PositionCalls:
     async def beginning_offsets(
         self, partitions: Iterable[tuple[str, int]]
     ) -> dict[TopicPartition, int]:
-        """First offsets."""
+        """Return the start offsets of partitions. They need not be assigned.
+
+        Args:
+            partitions: The partitions, as (topic, number) pairs.
+
+        Returns:
+            The first offset that each partition still stores.
+        """
         return await self._ends_of(partitions, "earliest")
 
     async def end_offsets(self, partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, int]:
-        """Committed ends, exclusive."""
+        """Return the end offsets of partitions. They need not be assigned.
+
+        Args:
+            partitions: The partitions, as (topic, number) pairs.
+
+        Returns:
+            The offset after the last committed entry (the high watermark) of each partition.
+        """
         return await self._ends_of(partitions, "latest")
 
     async def _ends_of(
@@ -138,7 +205,15 @@ class PositionCalls:
     async def offsets_for_times(
         self, times_ms: Mapping[tuple[str, int], TimeMs]
     ) -> dict[TopicPartition, OffsetAtTime]:
-        """First offsets with these timestamps or later ones; `times_ms` as at `seek_to_time`."""
+        """Look up offsets by timestamp, without moving any position.
+
+        Args:
+            times_ms: The time for each (topic, number) pair, as Unix milliseconds or a datetime
+                with a time zone.
+
+        Returns:
+            The first offset at or after the time in each partition, or its end if there is none.
+        """
         self._enter()
         times = by_partition("times_ms", times_ms)
         found: dict[TopicPartition, OffsetAtTime] = {}
@@ -147,19 +222,27 @@ class PositionCalls:
         return {pair: found[pair] for pair in times}
 
     def pause(self, *partitions: Partitions) -> None:
-        """Hand out nothing of these until `resume`."""
+        """Stop returning records of assigned partitions until `resume` is called.
+
+        Args:
+            *partitions: (topic, number) pairs, or one collection of pairs.
+        """
         self._enter()
         for pair in topic_partitions(partitions):
             self._placement.pause(pair)
 
     def resume(self, *partitions: Partitions) -> None:
-        """Go on."""
+        """Continue reading paused partitions.
+
+        Args:
+            *partitions: (topic, number) pairs, or one collection of pairs.
+        """
         self._enter()
         for pair in topic_partitions(partitions):
             self._placement.resume(pair)
 
     def _enter(self) -> None:
-        """Before anything is asked or changed."""
+        """Check that the consumer is usable, and end any iteration, before a position is used."""
         self._check_usable()
         self._source.settle()
 
@@ -170,7 +253,7 @@ class PositionCalls:
 
 
 def _by_time(times: Mapping[TopicPartition, TimeMs]) -> dict[int, list[TopicPartition]]:
-    """Partitions by Unix milliseconds: those of one time share their requests."""
+    """Group partitions by Unix milliseconds, so that those with one time share a request."""
     by_time: dict[int, list[TopicPartition]] = {}
     for pair, time in times.items():
         by_time.setdefault(milliseconds("time", time), []).append(pair)

@@ -1,8 +1,8 @@
-"""Where a consumer stands when it does not know by itself: three separate questions.
+"""The policies that choose a position when a consumer has no valid one.
 
-No position yet, a position below the log's start (what stood there was deleted), and a position
-above its end (the log lost it, or another cluster is meant) have different causes, and seldom the
-same answer; each has its own policy.
+There are three cases: the consumer has no position yet, its position was deleted, or its position
+is after the end of the log (which lost records, or belongs to another cluster). They have different
+causes and seldom the same remedy, so each has its own policy.
 """
 
 from __future__ import annotations
@@ -14,23 +14,33 @@ from typing import Literal
 from streamlog.client.arguments import milliseconds
 
 Policy = Literal["earliest", "latest", "error"] | timedelta | datetime
-"""The log's start, its committed end, an error, or so long ago, or from this time on, by the
-records' timestamps."""
+"""The start of the log, its committed end, an error, or a time by the records' timestamps. A
+timedelta means this long ago.
+"""
 
 Start = Literal["earliest", "latest", "committed"] | timedelta | datetime | int
-"""Where to begin: as a policy, at an offset, or, for a consumer that commits, where it was."""
+"""Where to start a partition: as in `Policy`, at an offset, or at the committed offset."""
 
 
 GroupStart = Literal["earliest"] | int | None
-"""Where a group says to begin: at its committed offset, or with all that is in a partition which
-is younger than the group; None: it does not say."""
+"""Where a consumer group says to start: at its committed offset, or at "earliest" for a partition
+that is younger than the consumer group. None leaves it to the consumer's policy.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class PositionReset:
-    """A position that was not in the log was replaced by a policy.
+    """Reports that a policy replaced a position that was outside its partition.
 
-    When `to_offset` is the larger one, [from_offset, to_offset) was skipped.
+    A consumer passes it to its `on_reset` callback. If `to_offset` is the larger offset, the
+    records from `from_offset` up to it were skipped.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        from_offset: The invalid position.
+        to_offset: The new position.
+        why: The policy that applied, "below_start" or "above_end".
     """
 
     topic: str
@@ -42,10 +52,7 @@ class PositionReset:
 
 @dataclass(frozen=True, slots=True)
 class PositionPolicies:
-    """What a consumer does when its position is no help.
-
-    Raises ValueError for a policy that does not exist.
-    """
+    """A consumer's three position policies. Raises ValueError for an unknown policy."""
 
     no_position: Policy
     below_start: Policy
@@ -65,14 +72,14 @@ class PositionPolicies:
     def for_offset(
         self, offset: int, start: int
     ) -> tuple[Policy, Literal["below_start", "above_end"]]:
-        """The policy for an offset that is not in the log that begins at `start`."""
+        """Return the policy, and its name, for an offset outside a log that begins at `start`."""
         if offset < start:
             return self.below_start, "below_start"
         return self.above_end, "above_end"
 
 
 def check_time(name: str, time: timedelta | datetime) -> None:
-    """Raises ValueError for a time span below zero, and for a time without a zone."""
+    """Raise ValueError for a negative timedelta, or for a datetime without a time zone."""
     if isinstance(time, datetime):
         milliseconds(name, time)
     elif time < timedelta(0):
@@ -80,7 +87,7 @@ def check_time(name: str, time: timedelta | datetime) -> None:
 
 
 def as_milliseconds(time: timedelta | datetime, now_ms: int) -> int:
-    """Unix milliseconds of a time, or of so long ago."""
+    """Convert a datetime, or a timedelta before now, to Unix milliseconds."""
     if isinstance(time, datetime):
         return milliseconds("time", time)
     return now_ms - int(time.total_seconds() * 1_000)

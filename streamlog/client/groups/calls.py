@@ -1,4 +1,4 @@
-"""What a consumer with a group can do beside reading: the calls of Consumer about that."""
+"""The methods of `Consumer` that subscribe, commit and support a `Worker`."""
 
 from __future__ import annotations
 
@@ -32,34 +32,57 @@ OffsetsToCommit = (
     Mapping[tuple[str, int], int | OffsetAndMetadata]
     | Mapping[TopicPartition, int | OffsetAndMetadata]
 )
-"""The next record to read, by partition; with a note, or without."""
+"""The offset of the next record to read in each partition, optionally with metadata."""
 
 
 class GroupCalls(PositionCalls):
-    """Of a Consumer."""
+    """The base class of `Consumer` for everything that involves a consumer group."""
 
     _make_producer: Callable[..., Producer]
 
     async def subscribe(self, topics: Sequence[str] | None = None, *, pattern: str = "") -> None:
-        """Read these `topics`, and those whose whole names match the `pattern`, and no others;
-        joins the group if that has not been done.
+        """Replace the subscription, and join the consumer group if necessary.
 
-        Returns when the coordinator has taken it; partitions come and go afterwards. Raises
-        WrongUse without a group or when partitions were assigned by hand, TopicUnknown,
-        MembershipRefused.
+        The call returns when the coordinator has accepted the subscription. Partitions are assigned
+        and revoked afterwards.
+
+        Args:
+            topics: The names of the topics.
+            pattern: A regular expression. Topics whose whole name matches it are included too.
+
+        Raises:
+            TopicUnknown: A topic does not exist, and `wait_for_topics` is False.
+            MembershipRefused: The coordinator refused the consumer or the pattern.
+            WrongUse: The consumer has no `group`, or its partitions were chosen with `assign`.
+            ValueError: Neither topics nor a pattern are given.
         """
         self._check_usable()
         await self._of_group("subscribe").subscribe(subscription(topics, pattern))
 
     async def commit(self, offsets: OffsetsToCommit | None = None) -> None:
-        """Commit offsets and wait until they are durable: all of them, or none.
+        """Commit offsets atomically, and wait until they are durable.
 
         Args:
-            offsets: by partition; None: after all that was handed out, which counts as done with
-                this call. In a callback, records that are still in hand are left out.
+            offsets: The offset of the next record to read for each (topic, number) pair, as an int
+                or an `OffsetAndMetadata`. By default, all records returned so far count as
+                processed and are committed. Inside a callback, the default leaves out records that
+                are still being processed.
 
-        Raises CommitRefused (somebody else owns the partitions by now), ConnectionLost (no answer
-        within the total timeout; perhaps committed all the same), WrongUse without a group.
+        Raises:
+            CommitRefused: Another member now owns one of the partitions.
+            ConnectionLost: No answer came within the policy's `total_timeout_ms`. The offsets may
+                have been committed anyway.
+            WrongUse: The consumer has no `group`.
+
+        Example:
+            ```python
+            async with client.consumer(
+                group="audit", topics=["orders"], auto_commit_ms=None
+            ) as consumer:
+                record = await consumer.getone()
+                print(record.value)
+                await consumer.commit()
+            ```
         """
         self._check_usable()
         await self._of_group("commit").committing.commit(_by_pair(offsets))
@@ -67,15 +90,17 @@ class GroupCalls(PositionCalls):
     def commit_nowait(
         self, offsets: OffsetsToCommit | None = None, on_commit: OnCommit | None = None
     ) -> None:
-        """Commit offsets without waiting. Of several that wait, the newest offset counts.
+        """Start a commit without waiting for it. Among pending commits, the newest offset wins.
 
         Args:
-            offsets: as for `commit`.
-            on_commit: called with the error, or None, and with what was to be committed; without
-                it an error is logged.
+            offsets: The offsets, as in `commit`.
+            on_commit: A function that is called with the error (or None) and the offsets. Without
+                it, an error is logged.
 
-        Raises BufferFull when too many wait, CommitRefused when the consumer does not own the
-        partitions and there is no `on_commit`, WrongUse without a group.
+        Raises:
+            BufferFull: Too many commits are pending.
+            CommitRefused: The consumer does not own the partitions, and there is no `on_commit`.
+            WrongUse: The consumer has no `group`.
         """
         self._check_usable()
         check_functions(on_commit=on_commit)
@@ -84,15 +109,29 @@ class GroupCalls(PositionCalls):
     async def committed(
         self, partitions: Iterable[tuple[str, int]]
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """Committed offsets of the group; None where there is none."""
+        """Return the consumer group's committed offsets.
+
+        Args:
+            partitions: The partitions, as (topic, number) pairs.
+
+        Returns:
+            The committed offset of each partition, or None for a partition that has none.
+
+        Raises:
+            WrongUse: The consumer has no `group`.
+        """
         self._check_usable()
         pairs = topic_partitions(partitions)
         found = await self._of_group("committed").committed.of(pairs)
         return {pair: found.get(pair) for pair in pairs}
 
     def lag(self) -> dict[TopicPartition, int]:
-        """How many offsets each partition's committed end is ahead of the position, as far as the
-        answers of leaders told; asks nobody. Partitions of which nothing came yet are left out."""
+        """Return how far this consumer is behind, without contacting the cluster.
+
+        Returns:
+            The number of offsets between each partition's position and its last reported end.
+                Partitions for which no response has arrived yet are left out.
+        """
         self._check_usable()
         found: dict[TopicPartition, int] = {}
         for pair in self._fetcher.partitions:
@@ -104,36 +143,70 @@ class GroupCalls(PositionCalls):
 
     @property
     def membership(self) -> MembershipView:
-        """The member as it sees itself. Raises WrongUse without a group."""
+        """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
         return self._of_group("membership").membership
 
     def listen(self, listener: Listener | None) -> None:
-        """Tell the `listener`, before the application's callbacks, what is revoked and lost; None:
-        nobody any more. For whoever works on records beside the calls that read."""
+        """Register a listener for revoked and lost partitions. `Worker` uses this.
+
+        Args:
+            listener: The object to notify before the application's callbacks, or None to remove it.
+
+        Raises:
+            WrongUse: The consumer has no `group`, or it commits automatically.
+        """
         self._of_group("listen").listen(listener)
 
     def new_producer(self, **options: Any) -> Producer:
-        """For the same cluster, with these `options`; who calls it closes it."""
+        """Create a producer for the same cluster. `Worker` uses this for dead letters.
+
+        Args:
+            **options: Keyword arguments of `Producer`.
+
+        Returns:
+            A new producer, which the caller must close.
+        """
         return self._make_producer(**options)
 
     def hand_out_as_stored(self, as_stored: bool) -> None:
-        """Keys and values as bytes from now on, if `as_stored`, for who calls `deserialize`."""
+        """Turn the deserializers off or on again. `Worker` uses this with `deserialize`.
+
+        Args:
+            as_stored: If True, keys and values are returned as bytes from now on.
+        """
         self._source.settle()
         self._source.as_stored = as_stored
 
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
-        """A `record` that was handed out as stored, with the application's types. Raises
-        RecordUndecodable."""
+        """Apply the deserializers to a record that was returned as bytes.
+
+        Args:
+            record: A record that was read while `hand_out_as_stored` was on.
+
+        Returns:
+            The record with its deserialized key and value.
+
+        Raises:
+            RecordUndecodable: A deserializer failed.
+        """
         return self._source.deserialize(record)
 
     @property
     def lease(self) -> Lease | None:
-        """Until when records that are iterated over may be handed out; None: for ever."""
+        """The time until which the member's session is confirmed, or None for a non-member.
+
+        Iterators and `Worker` deliver no records after this time.
+        """
         return None if self._group is None else self._group.lease
 
     def take_back(self, record: ConsumerRecord) -> None:
-        """The `record` was taken from an iterator, and is not handed out: it comes again, here or
-        to whoever has the partition by now."""
+        """Rewind to a record that was taken from an iterator but not processed.
+
+        The record is delivered again, to this consumer or to the partition's next owner.
+
+        Args:
+            record: The unprocessed record.
+        """
         self._source.settle()
         if self._group is not None:
             self._group.take_back(record)

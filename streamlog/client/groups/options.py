@@ -1,4 +1,4 @@
-"""What an application says of its part in a group, and what it is told."""
+"""The options of a consumer group member, and the values that it reports to the application."""
 
 from __future__ import annotations
 
@@ -19,40 +19,50 @@ from streamlog.client.records import TopicPartition
 
 SESSION_TIMEOUT_MS: Final = 45_000
 REBALANCE_TIMEOUT_MS: Final = 60_000
-"""What 0 stands for, by the protocol."""
+"""The protocol's default, which a timeout of 0 selects. The same holds for the session timeout."""
 AUTO_COMMIT_MS_MAX: Final = 3_600_000
 
 OnPartitions = Callable[[list[TopicPartition]], Awaitable[None] | None]
-"""Told which partitions came or went."""
+"""A callback that receives the partitions that were assigned, revoked or lost."""
 
 
 class OffsetAndMetadata(NamedTuple):
-    """An offset to commit, or one that is committed: the next record to read, and a note."""
+    """An offset to commit, or one that has been committed.
+
+    Attributes:
+        offset: The offset of the next record to read.
+        metadata: A note of the application's own, up to 4 KiB.
+    """
 
     offset: int
     metadata: str = ""
 
 
 OnCommit = Callable[[ClientError | None, dict[TopicPartition, OffsetAndMetadata]], None]
-"""Told how a commit ended: None, or why not; and what was to be committed."""
+"""A callback that receives a commit's error (None on success) and its offsets."""
 
 
 @dataclass(frozen=True, slots=True)
 class MembershipView:
-    """A member as it sees itself."""
+    """A consumer's own view of its membership in a consumer group.
+
+    Attributes:
+        member_id: The id of the member.
+        epoch: The member's epoch, or 0 if it has not joined yet.
+        assigned: The partitions that it reads, without those that it is giving up.
+        phase: "joining", "stable", "revoking" or "fenced". A member is fenced when no heartbeat was
+            confirmed for the session timeout, and it then returns no records.
+    """
 
     member_id: str
     epoch: int
-    """0: it has joined no group yet."""
     assigned: tuple[TopicPartition, ...]
-    """To read; without those that it is giving up."""
     phase: Literal["joining", "stable", "revoking", "fenced"]
-    """fenced: no heartbeat was confirmed for the session timeout; nothing is handed out."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """Topics by name, and by pattern."""
+    """The topics that a member subscribes to, by name and by pattern."""
 
     topics: tuple[str, ...] = ()
     pattern: str = ""
@@ -61,8 +71,10 @@ class Subscription:
         return bool(self.topics or self.pattern)
 
     def awaiting(self, topic: str) -> Subscription:
-        """One of its topics by a pattern: a coordinator takes no names that do not exist, and gives
-        what matches as soon as it is there."""
+        """Return a subscription in which this topic is matched by the pattern instead of by name.
+
+        A coordinator refuses names that do not exist, but assigns a matching topic once it does.
+        """
         rest = tuple(name for name in self.topics if name != topic)
         known = self.pattern.removeprefix("^").removesuffix("$")
         pattern = topic.replace(".", r"\.")
@@ -70,7 +82,7 @@ class Subscription:
 
 
 def subscription(topics: Sequence[str] | None, pattern: str) -> Subscription:
-    """Each topic once. Raises TypeError, for one string in place of a list, too."""
+    """Build a subscription without duplicates. Raises TypeError, also for a single string."""
     names = [] if topics is None else several("topics", topics, "a list of names")
     check_text(pattern=pattern)
     return Subscription(tuple(sorted(set(map(topic_name, names)))), pattern)
@@ -78,7 +90,7 @@ def subscription(topics: Sequence[str] | None, pattern: str) -> Subscription:
 
 @dataclass(frozen=True, slots=True)
 class GroupOptions:
-    """How a consumer takes part in a group; times in milliseconds. Raises ValueError, TypeError."""
+    """The validated group options of a consumer. Raises TypeError or ValueError."""
 
     group: str
     subscription: Subscription = field(default_factory=Subscription)

@@ -1,19 +1,17 @@
-"""Works through what a group consumer is given: keys side by side, each key in order.
+"""The worker, which handles a consumer group's records concurrently but in order per key.
 
-    async with Consumer(bootstrap, group="billing", topics=["orders"], auto_commit_ms=None) as c:
-        await Worker(c, handle).run()
+`worker_lanes` decides which records may start. `worker_progress` decides what may be committed.
+`worker_dead_letters` stores the records that failed. This module runs the handlers on the
+consumer's event loop and reacts to rebalances.
 
-Neighbours: `worker_lanes` says what may begin, `worker_progress` what may be committed,
-`worker_dead_letters` keeps what is given up; this module runs the handlers on the consumer's loop and listens to what the group takes away.
-
-A partition that is to be given up is drained: records that no handler has seen are left to the
-next owner, those being handled are waited for, and what is done is committed before the consumer
-releases it. Of a partition that was lost nothing is committed, whatever its handlers still do.
+A revoked partition is drained. Records that no handler has seen are left to the next owner, running
+handlers are awaited, and finished records are committed before the consumer releases the partition.
+For a lost partition nothing is committed, even if its handlers still finish.
 
 Invariants:
-- An offset is committed only when every record below it was handled, or skipped on purpose.
-- At most `max_in_flight` records are taken and not done.
-- No handler is begun while the consumer's session is not confirmed.
+- An offset is committed only when every record below it was handled or deliberately skipped.
+- At most `max_in_flight` records are read but unfinished.
+- No handler starts while the consumer's session is unconfirmed.
 """
 
 from __future__ import annotations
@@ -53,19 +51,20 @@ COMMIT_MS_MIN: Final = 10
 COMMIT_MS_MAX: Final = 60_000
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
-"""A handler is called again after RETRY_MS_FIRST, doubled each time up to this."""
+"""The pause before a retry starts at RETRY_MS_FIRST and doubles up to this limit."""
 WAIT_MS: Final = 60_000.0
-"""For records, at a time; without any it asks again."""
+"""The timeout of one wait for records. The worker then simply waits again."""
 FENCED_LOOK_MS: Final = 20.0
-"""A worker whose consumer's session is not confirmed looks again so often."""
+"""The interval at which a worker checks whether its session has been confirmed again."""
 CANCEL_S: Final = 3.0
 """How long a cancelled run waits for its last commit."""
 ATTEMPTS_MAX: Final = 1_000
 DEAD_LETTER_ATTEMPTS: Final = 5
-"""Before a record becomes a dead letter, unless the application says otherwise."""
+"""The default number of attempts before a record becomes a dead letter."""
 ROOM_SHARE: Final = 4
-"""More records are asked for when a part of one in so many of `max_in_flight` is free: to cut a
-batch in small pieces costs more than to wait for a few records."""
+"""The worker reads more when 1/ROOM_SHARE of `max_in_flight` is free. Cutting a batch into small
+pieces costs more than waiting for a few records to finish.
+"""
 
 Handler = Callable[[ConsumerRecord], Awaitable[object] | None]
 Verdict = Literal["retry", "skip", "dead_letter", "stop"]
@@ -112,14 +111,14 @@ class Source(Protocol):
 
 @dataclass(slots=True, eq=False)
 class _Share:
-    """A partition for as long as the member has it."""
+    """The worker's state for one partition, for as long as the member owns it."""
 
     pair: TopicPartition
     progress: PartitionProgress = field(default_factory=PartitionProgress)
     running: int = 0
-    """Its records that handlers work on."""
+    """The number of the partition's records that handlers are working on."""
     leaving: asyncio.Event = field(default_factory=asyncio.Event)
-    """Nothing of it is begun any more."""
+    """Is set when no further record of the partition may start."""
     committed: int | None = None
     """The highest offset that is known to be committed."""
     is_paused: bool = False
@@ -131,39 +130,58 @@ class _Job:
     record: ConsumerRecord
     taken: Taken
     stored: ConsumerRecord | None = None
-    """As it was before it was deserialized, where there is a topic for dead letters."""
+    """The record before deserialization. It is kept only if there is a dead-letter topic."""
     failure: Exception | None = None
-    """It can not be deserialized, or has no key: no handler sees it."""
+    """The error of the deserializer or the key function. No handler sees such a record."""
 
 
 class Worker:
-    """Hands each record of a group consumer to a handler.
+    """Runs a handler on the records of a consumer group, concurrently but in order per key.
+
+    The worker commits an offset only when all records before it are done. A handler may see a
+    record again after a crash, or if its partition moved to another member before the commit.
 
     Args:
-        consumer: of a group, made with `auto_commit_ms=None`, entered; nobody else reads from it
-            meanwhile.
-        handler: Called with each record, and awaited if it is a coroutine function; records of one
-            partition with the same key one after the other, in order.
-        concurrency: Handlers that run at a time, 1 to 10,000.
-        key: What must be handled in order; records for which it is None are handled in any
-            order. Default: the record's key.
-        max_in_flight: Records that were taken and are not done, 1 to 1,000,000. A partition of
-            which so many wait behind one that is not done rests until that one is.
-        on_error: What becomes of a record whose handler raised: "stop", or a function of the
-            record and the error that says "retry" (after a pause that grows from 50 ms to 5 s;
-            records with its key wait), "skip" (it counts as done), "dead_letter" or "stop"; it may
-            be a coroutine function.
-        commit_ms: How often progress is committed, 10 to 60,000.
-        max_attempts: How often a handler is given a record, 1 to 1,000; after that it is a dead
-            letter, or the work ends. Without a function `on_error` a record is tried so often.
-            None: 5 with a `dead_letter_topic`, else only `on_error` counts.
-        dead_letter_topic: Where records go that were tried that often, and those that can not be
-            deserialized: as they were stored, with headers `streamlog.dlq.…` that say where from and
-            why. They count as done once that is acknowledged.
-        producer: For dead letters; default: the worker makes one.
+        consumer: An entered consumer with a `group` and `auto_commit_ms=None`. Nothing else may
+            read from it while the worker runs.
+        handler: A coroutine function that takes a `ConsumerRecord`. A plain function also works,
+            but runs on the event loop.
+        concurrency: The number of handlers that run at a time, 1 to 10,000 (default 64).
+        key: A function that returns a record's ordering key. Records of one partition with the same
+            key are handled one at a time, in order. Records whose key is None are handled in any
+            order. The default is the record's own key.
+        max_in_flight: The most records that may be read but unfinished, 1 to 1,000,000 (default
+            1,000). A partition is paused while this many of its records wait behind an unfinished
+            one.
+        on_error: What to do when the handler raises. "stop" (the default) ends `run` once the
+            record has had its attempts. A function receives the record and the exception, and
+            returns "retry", "skip" (the record counts as done), "dead_letter" or "stop". The pause
+            before a retry grows from 50 ms to 5 s, and records with the same key wait.
+        commit_ms: The interval between commits, 10 to 60,000 ms (default 1,000) or a timedelta.
+        max_attempts: The most attempts per record, 1 to 1,000. After the last one the record
+            becomes a dead letter, or `run` ends if there is no `dead_letter_topic`. The default is
+            5 with a `dead_letter_topic`. Without one, only `on_error` decides by default.
+        dead_letter_topic: The topic for records that have used up their attempts or cannot be
+            deserialized. They are copied unchanged, with `streamlog.dlq.*` headers that give their
+            origin and the error. A record counts as done when its copy is acknowledged.
+        producer: The producer for dead letters. By default the worker creates one.
 
-    A handler may see a record again after a crash, or when its partition went to another member
-    before its offset was committed. Raises ValueError when an argument is out of its range.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An argument is out of range, or `producer` is given without `dead_letter_topic`.
+
+    Example:
+        ```python
+        from streamlog.client import Consumer, Worker
+
+        async def handle(record):
+            print(record.key, record.value)
+
+        async with Consumer(
+            "127.0.0.1:9092", group="shipping", topics=["orders"], auto_commit_ms=None
+        ) as consumer:
+            await Worker(consumer, handle, concurrency=32).run()
+        ```
     """
 
     def __init__(
@@ -211,11 +229,11 @@ class Worker:
         self._lanes: KeyLanes[_Job] = KeyLanes()
         self._shares: dict[TopicPartition, _Share] = {}
         self._moved: dict[TopicPartition, _Share] = {}
-        """Those with an offset that was not sent yet."""
+        """The partitions whose new offset has not been sent in a commit yet."""
         self._open = 0
-        """Records that wait or are being handled."""
+        """The number of records that are waiting or being handled."""
         self._active = 0
-        """Tasks that handle records."""
+        """The number of tasks that are handling records."""
         self._tasks = Tasks(self._fail)
         self._changed = asyncio.Event()
         self._started = self._ending = False
@@ -223,19 +241,21 @@ class Worker:
 
     @property
     def in_flight(self) -> int:
-        """Records that were taken and are not done."""
+        """The number of records that have been read but are not finished."""
         return self._open
 
     async def run(self) -> None:
-        """Work until `stop`, until the consumer is closed, or until a handler fails for good.
+        """Handle records until `stop` is called, the consumer is closed, or a record fails finally.
 
-        In the end handlers that run are waited for, and what is done is committed. Records that
-        were taken and not handled are read again by whoever reads next, this consumer included.
+        Before it returns, the worker waits for running handlers and commits the finished records.
+        Records that were read but not handled go to the next reader, which may be this consumer.
         Ctrl-C, SIGTERM and an exit inside a handler end the work in the same way. Cancelling `run`
-        cancels the handlers, and commits what was done before.
+        cancels the handlers and commits what had been finished.
 
-        Raises what the handler raised; ClientError: what the consumer raised, also when the last
-        commit failed; WrongUse when called twice.
+        Raises:
+            Exception: The handler's exception, if it stopped the worker.
+            ClientError: Reading failed, or the final commit did.
+            WrongUse: The worker has run before, or the consumer commits automatically.
         """
         if self._started:
             raise WrongUse("a worker runs once; make another one")
@@ -281,14 +301,18 @@ class Worker:
             raise self._failure
 
     def stop(self) -> None:
-        """End `run` as soon as the handlers that run now have returned."""
+        """Start no more handlers, and end `run` when the running ones have finished."""
         self._ending = True
         self._leave(self._shares.values())
 
     # Listener.
 
     async def revoked(self, partitions: Sequence[TopicPartition]) -> None:
-        """Wait for what is being handled of these `partitions`, and commit."""
+        """Wait for the handlers of revoked partitions, and commit. The consumer calls this.
+
+        Args:
+            partitions: The partitions that the member must give up.
+        """
         shares = [self._shares[pair] for pair in partitions if pair in self._shares]
         try:
             self._leave(shares)
@@ -303,19 +327,28 @@ class Worker:
             self.lost(partitions)
 
     def lost(self, partitions: Sequence[TopicPartition]) -> None:
-        """Forget these `partitions`; results of what is being handled are dropped."""
+        """Forget lost partitions, and ignore their handlers' results. The consumer calls this.
+
+        Args:
+            partitions: The partitions that another member may already own.
+        """
         shares = [self._shares.pop(pair) for pair in partitions if pair in self._shares]
         for share in shares:
             self._moved.pop(share.pair, None)
         self._leave(shares)
 
     def unfinished(self) -> dict[TopicPartition, range]:
-        """Return the record that holds back each partition, where a handler is working on it."""
+        """Return the records that hold back commits. The consumer reports them in heartbeats.
+
+        Returns:
+            A range with the offset of the oldest unfinished record, for each partition in which a
+                handler has started on that record.
+        """
         firsts = ((pair, share.progress.held) for pair, share in self._shares.items())
         return {pair: range(first, first + 1) for pair, first in firsts if first is not None}
 
     def _leave(self, shares: Iterable[_Share]) -> None:
-        """Begin nothing of these any more."""
+        """Start no more records of these partitions."""
         for share in shares:
             share.leaving.set()
         self._open -= self._lanes.drop(lambda job: job.share.leaving.is_set())
@@ -363,8 +396,7 @@ class Worker:
             self._tasks.start(self._work())
 
     def _lane_if_any(self, job: _Job) -> Hashable | None:
-        """As `_lane_of`, of a record as it was stored; one of which that can not be told is a dead
-        letter."""
+        """Deserialize a record and return its lane. On failure, mark it as a dead letter."""
         job.stored = job.record
         try:
             job.record = self._consumer.deserialize(job.record)
@@ -392,7 +424,7 @@ class Worker:
     # Handling.
 
     async def _work(self) -> None:
-        """Handle what is ready, until nothing is."""
+        """Handle ready records until none is left."""
         try:
             while (turn := self._lanes.next()) is not None:
                 key, job = turn
@@ -416,8 +448,10 @@ class Worker:
             self._changed.set()
 
     async def _may_begin(self, share: _Share) -> bool:
-        """Wait while the session is not confirmed, as after this process stood still: somebody else
-        may have the partition. False: that is so."""
+        """Wait until the session is confirmed, and return False if the partition is gone first.
+
+        After this process was suspended, another member may own the partition.
+        """
         now_s = asyncio.get_running_loop().time
         while (lease := self._consumer.lease) is not None and now_s() >= lease.until_s:
             if await _within(share.leaving, FENCED_LOOK_MS):
@@ -425,7 +459,10 @@ class Worker:
         return True
 
     async def _handle(self, job: _Job) -> bool:
-        """Whether the record is done: handled, to be skipped, or a dead letter that is stored."""
+        """Run the handler with retries. Return whether the record is done.
+
+        A record is done when it was handled, skipped, or stored as a dead letter.
+        """
         if job.failure is not None:
             return await self._bury(job, 1, job.failure)
         job.taken.is_begun = True
@@ -470,7 +507,7 @@ class Worker:
         return verdict
 
     async def _bury(self, job: _Job, attempts: int, error: Exception) -> bool:
-        """Whether the dead letter is stored."""
+        """Store the record as a dead letter, and return whether that succeeded."""
         assert self._dead_letters is not None
         pause = partial(_within, job.share.leaving)
         return await self._dead_letters.store(job.stored or job.record, attempts, error, pause)
@@ -507,7 +544,7 @@ class Worker:
     def _on_commit(
         self, shares: Mapping[TopicPartition, _Share], offsets: Mapping[tuple[str, int], int]
     ) -> Callable[[ClientError | None, Any], None]:
-        """What is not committed is sent again with the next ones, if it is still ours."""
+        """Return a commit callback that has failed offsets sent again, if we still own them."""
 
         def committed(error: ClientError | None, _: object) -> None:
             if error is not None:
@@ -522,7 +559,7 @@ class Worker:
         return committed
 
     async def _finish(self) -> None:
-        """Commit, and let the consumer go on where the work was left."""
+        """Commit, and rewind the consumer to the first unfinished record of each partition."""
         shares = list(self._shares.values())
         try:
             for share in shares:
@@ -544,7 +581,7 @@ class Worker:
     # Waiting.
 
     def _fail(self, error: BaseException) -> None:
-        """Everything ends with the first thing that went wrong."""
+        """Stop the worker, and keep the first error for `run` to raise."""
         if self._failure is None:
             self._failure = error
         self.stop()
@@ -563,7 +600,7 @@ class Worker:
 
 
 def _uncommitted(shares: Iterable[_Share]) -> dict[tuple[str, int], int]:
-    """What of their progress is not known to be committed."""
+    """Return the offsets of these partitions that are not known to be committed."""
     return {
         share.pair: position
         for share in shares
@@ -572,14 +609,14 @@ def _uncommitted(shares: Iterable[_Share]) -> dict[tuple[str, int], int]:
 
 
 def _tell_of(error: ClientError) -> None:
-    """A commit failed: what it was of is committed later, or handled again."""
+    """Log a failed commit. Its records are committed later or handled again."""
     _LOG.warning(
         "group_worker_commit_failed", extra={"reason": error.reason, "error": error.message}
     )
 
 
 async def _within(event: asyncio.Event, timeout_ms: float) -> bool:
-    """Whether it happened in time."""
+    """Wait for an event, and return whether it was set in time."""
     try:
         async with asyncio.timeout(timeout_ms / 1_000):
             await event.wait()

@@ -1,4 +1,4 @@
-"""Administration of who may do what: users, API keys, roles, ACLs and quotas."""
+"""The methods of `Admin` for users, API keys, roles, ACLs and quotas."""
 
 from __future__ import annotations
 
@@ -30,38 +30,56 @@ ACCESS_SERVICE: Final = "/streamlog.v1.AccessService/"
 
 @dataclass(frozen=True, slots=True)
 class AccessChange:
-    """What changed, without secrets; an entry that was replaced is both added and removed."""
+    """The result of a change to access control. It contains no secrets.
+
+    Attributes:
+        added: The entries that were added. A replaced entry is both added and removed.
+        removed: The entries that were removed.
+        unconfirmed_node_ids: The nodes that did not confirm the change in time. It is in force on
+            all others.
+    """
 
     added: tuple[AccessEntry, ...]
     removed: tuple[AccessEntry, ...]
     unconfirmed_node_ids: tuple[int, ...]
-    """It is in force on all nodes but these, which did not confirm it in time."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewApiKey:
-    """An API key that was just made."""
+    """A newly created API key, with its secret token.
+
+    Attributes:
+        key_id: The public id of the key.
+        token: The secret to pass to `Security`. The cluster keeps only its hash, so it cannot be
+            retrieved later.
+        change: The change that added the key.
+    """
 
     key_id: str
     token: str = field(repr=False)
-    """For `Security`. The cluster keeps only its hash."""
     change: AccessChange
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Whom a node takes the client for."""
+    """The identity under which a node has authenticated this client.
+
+    Attributes:
+        principal: The principal, such as "User:alice", "Node:3" or "Anonymous".
+        mechanism: The mechanism by which the client logged in.
+        roles: The roles of the user.
+        authentication: The node's `authentication` setting, which is "off", "optional" or
+            "required".
+    """
 
     principal: str
-    """ "User:alice", "Node:3" or "Anonymous"."""
     mechanism: str
     roles: tuple[str, ...]
     authentication: str
-    """That node's setting: "off", "optional" or "required"."""
 
 
 class AccessOperations:
-    """The part of `Admin` that is about access."""
+    """The base class of `Admin` for access control."""
 
     _metadata: ClusterMetadata
 
@@ -74,16 +92,30 @@ class AccessOperations:
         validate_only: bool = False,
         force: bool = False,
     ) -> AccessChange:
-        """Change up to 1,000 entries, all or none: `User`, `ApiKey`, `RoleMember`, `Acl`, `Quota`.
+        """Add and remove up to 1,000 access entries atomically.
 
-        An indefinite error is raised rather than tried again: that could undo a later revocation.
+        An entry is a `User`, an `ApiKey`, a `RoleMember`, an `Acl` or a `Quota`. The call is not
+        retried after an indefinite error, because that could undo a later revocation.
 
         Args:
-            put: To be there afterwards.
-            remove: To be removed first; with a user go its keys, roles, ACLs and quota.
-            replace_users: The users of `put` exist, and get other credentials.
-            validate_only: Tell what would change, and change nothing.
-            force: Although the caller could not change access afterwards.
+            put: The entries that must exist afterwards.
+            remove: The entries to remove first. Removing a user also removes its keys, roles, ACLs
+                and quota.
+            replace_users: If True, the users in `put` already exist and get new credentials.
+            validate_only: If True, report what would change but change nothing.
+            force: If True, proceed even if the caller would lose the permission to change access.
+
+        Returns:
+            The entries that were added and removed.
+
+        Example:
+            ```python
+            from streamlog.client import Acl, Operation, ResourceType
+
+            await admin.create_user("alice", "a long and secret password")
+            may_read = Acl("User:alice", Operation.READ, ResourceType.TOPIC, "orders")
+            await admin.alter_access(put=[may_read])
+            ```
         """
         answer = await self._metadata.call_any(
             f"{ACCESS_SERVICE}AlterAccess",
@@ -108,8 +140,17 @@ class AccessOperations:
         roles: Iterable[str] = (),
         validate_only: bool = False,
     ) -> AccessChange:
-        """Create the user `name`, with `roles`. No node gets the `password`, only what verifies it;
-        None: the user logs in by API key or certificate only."""
+        """Create a user. The nodes receive only a SCRAM verifier, and never the password.
+
+        Args:
+            name: The name of the user.
+            password: The password, or None for a user who logs in only by API key or certificate.
+            roles: The roles that the user gets.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The entries that were added.
+        """
         members = [RoleMember(role, name) for role in texts("roles", roles)]
         user = await self._user(name, password)
         return await self.alter_access(put=[user, *members], validate_only=validate_only)
@@ -117,7 +158,16 @@ class AccessOperations:
     async def set_password(
         self, name: str, password: str | None, *, validate_only: bool = False
     ) -> AccessChange:
-        """Give the user `name` another `password`, or none; sessions of the old one end."""
+        """Replace a user's password, and end the sessions that used the old one.
+
+        Args:
+            name: The name of the user.
+            password: The new password, or None to remove the password.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The entries that were replaced.
+        """
         user = await self._user(name, password)
         return await self.alter_access(put=[user], replace_users=True, validate_only=validate_only)
 
@@ -142,8 +192,18 @@ class AccessOperations:
         description: str = "",
         validate_only: bool = False,
     ) -> NewApiKey:
-        """Make a token that has the rights of a `user` until `expires_at_ms` (Unix milliseconds, or a
-        datetime with a time zone; 0: for ever). The `description` says what it is for."""
+        """Create an API key, which is a token with the permissions of a user.
+
+        Args:
+            user: The name of the user.
+            expires_at_ms: The time at which the key expires, as Unix milliseconds or a datetime
+                with a time zone. The default, 0, means never.
+            description: A note on what the key is for.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The key with its token. This is the only time that the token is available.
+        """
         check_text(user=user, description=description)
         random = self._metadata.environment.random_bytes(API_KEY_RANDOM_BYTES)
         key, token = new_api_key(user, random)
@@ -153,7 +213,11 @@ class AccessOperations:
         return NewApiKey(key.key_id, token, change)
 
     async def describe_access(self) -> list[AccessEntry]:
-        """All users, API keys, members of roles, ACLs and quotas, without secrets."""
+        """List all access entries.
+
+        Returns:
+            All users, API keys, role members, ACLs and quotas, without secrets.
+        """
         entries: list[AccessEntry] = []
         token = ""
         while True:
@@ -171,8 +235,17 @@ class AccessOperations:
     async def check_access(
         self, resource_type: ResourceType, name: str = ANY, *, user: str = ""
     ) -> list[AccessDecision]:
-        """What a `user` may do with the resource of this `resource_type` and `name`, and because of
-        which ACL; without a user, all users and roles for which an ACL decides."""
+        """Explain which operations are allowed on a resource, and by which ACL.
+
+        Args:
+            resource_type: The type of the resource.
+            name: The name of the resource. The default is "*".
+            user: The user to check. By default, all users and roles that an ACL applies to are
+                checked.
+
+        Returns:
+            A decision for each principal and operation.
+        """
         check_text(name=name, user=user)
         if not isinstance(resource_type, ResourceType):
             raise TypeError(f"resource_type is {resource_type!r}; give a ResourceType")
@@ -186,7 +259,11 @@ class AccessOperations:
         return [mapping.access_decision_from_proto(each) for each in answer.decisions]
 
     async def who_am_i(self) -> Identity:
-        """Whom a node takes this client for."""
+        """Ask a node how it has authenticated this client.
+
+        Returns:
+            The client's principal, login mechanism and roles.
+        """
         answer = await self._metadata.call_any(
             f"{ACCESS_SERVICE}WhoAmI", pb.WhoAmIRequest(), pb.WhoAmIResponse, idempotent=True
         )
@@ -209,5 +286,5 @@ def _messages(name: str, entries: object) -> list[pb.AccessEntry]:
 
 
 def _entries(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
-    """Without kinds that only newer nodes know."""
+    """Convert entries from protobuf, skipping kinds that only newer nodes know."""
     return tuple(filter(None, map(mapping.access_entry_from_proto, messages)))

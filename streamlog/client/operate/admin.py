@@ -1,4 +1,4 @@
-"""Administration: topics, offsets, the cluster."""
+"""`Admin`, with its methods and result types for topics, offsets, replicas and recovery."""
 
 from __future__ import annotations
 
@@ -67,69 +67,102 @@ _ROLES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class PartitionDescription:
-    """A partition; leader 0: none is known."""
+    """The leader and the replicas of a partition.
+
+    Attributes:
+        partition: The number of the partition.
+        leader_node_id: The id of the leader's node, or 0 if no leader is known.
+        leader_term: The Raft term of that leader.
+        replica_node_ids: The nodes that should hold a replica, with the preferred leader first.
+        group_id: The id of the partition's Raft group.
+        moving: Whether the partition is still being moved to `replica_node_ids`.
+        leaving_node_ids: The nodes that keep a replica until the move is done.
+    """
 
     partition: int
     leader_node_id: int
     leader_term: int
     replica_node_ids: tuple[int, ...]
-    """Nodes that shall hold it, the preferred leader first."""
     group_id: int
     moving: bool = False
-    """It is on its way to these nodes."""
     leaving_node_ids: tuple[int, ...] = ()
-    """Nodes that hold a replica until that is done."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryMember:
-    """A member of a group that is forced to go on."""
+    """A member of the Raft group that a forced recovery applies to.
+
+    Attributes:
+        replica_id: The id of the replica within the Raft group.
+        node_id: The id of the node that holds it.
+        live: Whether the answering node has recently been in contact with that node.
+    """
 
     replica_id: int
     node_id: int
     live: bool
-    """The answering node heard of its node lately."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryNode:
-    """Another node, which may have a replica of the group."""
+    """Another node, which may hold a replica of the Raft group that is being recovered.
+
+    Attributes:
+        node_id: The id of the node.
+        address: Its address, as "host:port".
+    """
 
     node_id: int
     address: str
-    """host:port."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """What a group goes on with, or would go on with, when its majority is gone for good."""
+    """The result of a forced recovery, or of its dry run.
+
+    Attributes:
+        group_id: The id of the Raft group.
+        term: The newest term that the surviving replica had seen before the recovery.
+        start_offset: The first offset of the surviving log.
+        end_offset: The offset after the last entry that is kept. Any committed entry from here on
+            is lost, and the survivor may not know whether there was one.
+        committed_end_offset: The committed end as far as the survivor knows. Entries that it keeps
+            above this offset may never have been acknowledged.
+        heard_committed_end_offset: The committed end that the last leader reported. If it is above
+            `end_offset`, committed entries are certainly lost.
+        survivor: The replica that continues alone.
+        left_behind: The replicas that are removed from the Raft group.
+        forced: True if the recovery was carried out, and False after a dry run.
+        cluster_id: The id of the cluster.
+        end_term: The term of the last entry that is kept, or 0 if the node's version does not
+            report it. The best replica is the one with the highest (`end_term`, `end_offset`).
+        other_nodes: All other nodes that the answering node knows. Each may have a better replica.
+    """
 
     group_id: int
     term: int
-    """Newest that the survivor had seen before."""
     start_offset: int
     end_offset: int
-    """Offset after the last entry that is kept; every committed entry from here on is gone, and
-    nobody who is left knows whether there was any."""
     committed_end_offset: int
-    """As far as the survivor knows; what it keeps above may never have been acknowledged."""
     heard_committed_end_offset: int
-    """As the last leader told it; where it is above `end_offset`, entries are gone for certain."""
     survivor: RecoveryMember
     left_behind: tuple[RecoveryMember, ...]
     forced: bool
-    """It was done; False after a dry run."""
     cluster_id: str
     end_term: int = 0
-    """Term of the last entry that is kept; 0: the node's version does not tell it. The best replica
-    is the one with the highest (`end_term`, `end_offset`)."""
     other_nodes: tuple[RecoveryNode, ...] = ()
-    """All that the answering node knows: each may have a better replica."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigValue:
-    """A setting in force."""
+    """The effective value of a topic setting.
+
+    Attributes:
+        key: The name of the setting, such as "retention.ms".
+        value: Its value, as text.
+        overridden: Whether the topic sets it, instead of using the default.
+        documentation: What the setting means.
+    """
 
     key: str
     value: str
@@ -139,7 +172,14 @@ class ConfigValue:
 
 @dataclass(frozen=True, slots=True)
 class TopicDescription:
-    """A topic; `config` is empty unless it was described."""
+    """A topic with its partitions and settings.
+
+    Attributes:
+        name: The name of the topic.
+        topic_id: Its id. A recreated topic has a new one.
+        partitions: Its partitions.
+        config: Its settings. Only `Admin.describe_topic` fills this in.
+    """
 
     name: str
     topic_id: int
@@ -149,7 +189,14 @@ class TopicDescription:
 
 @dataclass(frozen=True, slots=True)
 class TopicListing:
-    """A topic in a list."""
+    """The summary of a topic that `Admin.list_topics` returns.
+
+    Attributes:
+        name: The name of the topic.
+        topic_id: Its id. A recreated topic has a new one.
+        partition_count: The number of partitions.
+        replication_factor: The number of replicas per partition.
+    """
 
     name: str
     topic_id: int
@@ -159,46 +206,70 @@ class TopicListing:
 
 @dataclass(frozen=True, slots=True)
 class NodeDescription:
-    """A node."""
+    """A node of the cluster.
+
+    Attributes:
+        node_id: The id of the node.
+        address: Its address for clients, as "host:port".
+        rack: Its rack, or "".
+        live: Whether the answering node considers it alive.
+        controller: Whether it is meant to vote on the cluster's metadata.
+        condition: Whether it is active, in maintenance or being drained.
+        replacement_node_id: The node that takes over all its replicas while it is drained. With 0,
+            the cluster chooses a node for each replica.
+    """
 
     node_id: int
     address: str
     rack: str
     live: bool
     controller: bool
-    """It shall vote on the metadata."""
     condition: NodeCondition = NodeCondition.ACTIVE
     replacement_node_id: int = 0
-    """While it is drained: the node that takes over all it has; 0: whichever suits best."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaDescription:
-    """A partition's replica on one node."""
+    """A partition's replica on one node.
+
+    Attributes:
+        node_id: The id of the node.
+        topic: The name of the topic.
+        partition: The number of the partition.
+        role: "leader", "follower" or "learner".
+        start_offset: The first offset that the replica stores.
+        end_offset: The offset after its last entry, whether committed or not.
+        committed_end_offset: The offset after the last entry that it knows to be committed.
+        size_bytes: Its size on the node's disk.
+        segments: The number of its segments.
+        end_term: The term of its last entry. It is 0 if the replica never stored one, or if the
+            node's version does not report it.
+        lost: Whether the replica neither votes nor acknowledges, until a snapshot or another
+            replica replaces it.
+    """
 
     node_id: int
     topic: str
     partition: int
     role: str
-    """"leader", "follower" or "learner"."""
     start_offset: int
     end_offset: int
-    """After the last entry that it stores, committed or not."""
     committed_end_offset: int
     size_bytes: int
-    """On the node's disk."""
     segments: int
     end_term: int = 0
-    """Term of the last entry that it stores, committed or not; 0: it never stored one, or the node's
-    version does not tell it."""
     lost: bool = False
-    """It neither votes nor acknowledges: a snapshot install, or another replica, takes its
-    place."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeReplicas:
-    """What one node stores."""
+    """The replicas that one node stores.
+
+    Attributes:
+        node_id: The id of the node.
+        disk_free_bytes: The free space on its disk.
+        replicas: Its replicas.
+    """
 
     node_id: int
     disk_free_bytes: int
@@ -207,48 +278,78 @@ class NodeReplicas:
 
 @dataclass(frozen=True, slots=True)
 class DamagedRange:
-    """Part of a log on one node that could not be read back, and is not served until it is
-    repaired."""
+    """A part of a log that one node cannot read back, and does not serve until it is repaired.
+
+    Attributes:
+        node_id: The id of the node.
+        topic: The name of the topic, or "" for the cluster's metadata.
+        partition: The number of the partition.
+        start_offset: The first damaged offset.
+        end_offset: The offset after the last damaged one.
+        of_snapshot: Whether the damage is in the snapshot that covers these offsets, and not in the
+            log.
+    """
 
     node_id: int
     topic: str
-    """Empty: the metadata."""
     partition: int
     start_offset: int
     end_offset: int
-    """Exclusive."""
     of_snapshot: bool
-    """Not part of the log, but the snapshot that stands for these offsets."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeProblem:
-    """Something that is wrong with a node, which lasts and which the node lives with."""
+    """A lasting problem of a node that keeps running despite it.
+
+    Attributes:
+        node_id: The id of the node.
+        name: A stable name, such as "disk_full".
+        detail: What the problem means and how to fix it.
+    """
 
     node_id: int
     name: str
-    """Stable, as "disk_full"."""
     detail: str
-    """What it means and what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeDamage:
-    """What one node met since its start and has not repaired yet."""
+    """The unrepaired damage that one node has found since it started, and its other problems.
+
+    Attributes:
+        node_id: The id of the node.
+        range_count: The number of damaged ranges.
+        ranges: The first 1,000 of them, ordered by topic, partition and offset.
+        problems: The node's other current problems.
+        security: Its TLS and authentication settings, or None if its version does not report them.
+    """
 
     node_id: int
     range_count: int
     ranges: tuple[DamagedRange, ...]
-    """The first 1,000, by topic, partition and offset."""
     problems: tuple[NodeProblem, ...] = ()
-    """What else is wrong with it now."""
     security: NodeSecurity | None = None
-    """Its TLS and authentication; None: its version does not tell."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterDescription:
-    """The cluster as the answering node sees it."""
+    """The cluster as the answering node sees it.
+
+    Attributes:
+        cluster_id: The id of the cluster.
+        nodes: Its nodes.
+        metadata_leader_node_id: The node that leads the metadata, or 0 if none is known.
+        topic_count: The number of topics.
+        partition_count: The number of partitions of all topics.
+        leaderless_partition_count: The number of partitions without a known leader.
+        metadata_voter_node_ids: The nodes that currently vote on the metadata. While the
+            controllers are being changed, this includes former ones.
+        cluster_version: The version that decides which features nodes of different releases may
+            use, or 0 if the node does not report it.
+        newest_cluster_version: The newest version that all nodes support. If it is above
+            `cluster_version`, you can call `Admin.raise_cluster_version`.
+    """
 
     cluster_id: str
     nodes: tuple[NodeDescription, ...]
@@ -257,12 +358,8 @@ class ClusterDescription:
     partition_count: int
     leaderless_partition_count: int
     metadata_voter_node_ids: tuple[int, ...] = ()
-    """Nodes that vote on the metadata at present; after a change of controllers those of before
-    too, until it is carried out."""
     cluster_version: int = 0
-    """What nodes of different releases may use together; 0: the node does not tell."""
     newest_cluster_version: int = 0
-    """That all nodes know; above `cluster_version`: `raise_cluster_version` may follow."""
 
 
 class Admin(
@@ -274,32 +371,34 @@ class Admin(
     MetricOperations,
     PeekOperations,
 ):
-    """Administers topics, consumer groups, access and the cluster; an asynchronous context manager.
+    """Manages topics, consumer groups, queues, access control and nodes.
+
+    Use it as an asynchronous context manager. Every method can raise a ClientError, whose `reason`
+    says why the node refused. An invalid argument raises TypeError or ValueError before anything is
+    sent.
 
     Args:
-        bootstrap: "host:port,host:port" of some nodes; the others are found through them.
-        client_id: For the nodes' logs.
-        policy: How long calls are tried.
-        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
-        environment: Transport, clock and randomness; default: the real ones.
+        bootstrap: The addresses of one or more nodes, as "host:port,host:port" or as a list. The
+            client discovers the other nodes through them.
+        client_id: A name for this client in the nodes' logs.
+        policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
+        security: The TLS and login settings. By default they are read from environment variables
+            such as `STREAMLOG_CA_FILE`.
+        environment: A replacement for the network, the clock and the random numbers, for tests and
+            simulations. Applications leave it out.
 
-    What many methods take:
-        name, topic: Of a topic, or of the group or queue that the method is about.
-        partitions: How many; or which: pairs (topic, number).
-        partition: The number of one.
-        before: An offset for each pair (topic, number).
-        node_id, node_ids: Of nodes, as `describe_cluster` tells them.
-        address: host:port of the one node that is asked.
-        condition: "active", "maintenance" or "draining".
-        assignments: Where each partition shall live, as `PartitionAssignment`.
-        replication_factor: Replicas of each partition, 1 to 7.
-        replacement_node_id: The node that takes over; 0: whichever suits best.
-        force: Although partitions may be without a majority.
-        validate_only: Check it, and change nothing.
-        version: Of the cluster; 0: the newest that all nodes know.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: `bootstrap` is empty, or an address is not "host:port".
 
-    Every method raises ClientError; its `reason` says what the node refused. An argument that can
-    not be meant raises TypeError or ValueError, and nothing is asked.
+    Example:
+        ```python
+        from streamlog.client import Admin
+
+        async with Admin("127.0.0.1:9092") as admin:
+            for topic in await admin.list_topics():
+                print(topic.name, topic.partition_count)
+        ```
     """
 
     def __init__(
@@ -332,8 +431,9 @@ class Admin(
         self._coordinators = CoordinatorCalls(self._metadata)
         self._clock = self._metadata.environment.clock
         self._created: dict[str, None] = {}
-        """Topics made here: another node may answer the next question, and know them a moment
-        later."""
+        """The topics that this object created. The next node asked may learn of them a moment
+        later.
+        """
 
     async def __aenter__(self) -> Self:
         return self
@@ -342,7 +442,7 @@ class Admin(
         await self.close()
 
     async def close(self) -> None:
-        """End the connections."""
+        """Close the connections."""
         await self._metadata.connections.close()
 
     # Topics.
@@ -359,13 +459,28 @@ class Admin(
         """Create a topic.
 
         Args:
-            name: 1 to 249 characters of [a-zA-Z0-9._-].
-            partitions: How many; 0: the cluster's default.
-            replication_factor: Replicas of each, 1 to 7; 0: the cluster's default.
-            config: Settings by name; `describe_topic` tells all of them, with what they mean.
-            validate_only: Check it, and create nothing.
+            name: The name of the topic, 1 to 249 characters from [a-zA-Z0-9._-].
+            partitions: The number of partitions. The default, 0, uses the cluster's default.
+            replication_factor: The number of replicas per partition, 1 to 7. The default, 0, uses
+                the cluster's default.
+            config: Topic settings by name. Durations may be timedeltas. `describe_topic` lists all
+                settings with their meanings.
+            validate_only: If True, check the request but change nothing.
 
-        Raises TopicExists; ClientError says what else the node refused.
+        Returns:
+            The new topic, without its settings.
+
+        Raises:
+            TopicExists: A topic with this name already exists.
+
+        Example:
+            ```python
+            from datetime import timedelta
+
+            await admin.create_topic(
+                "payments", partitions=6, config={"retention.ms": timedelta(days=30)}
+            )
+            ```
         """
         check_text(name=name)
         answer = await self._metadata.call_any(
@@ -392,16 +507,22 @@ class Admin(
         unset: Sequence[str] = (),
         validate_only: bool = False,
     ) -> dict[str, str]:
-        """Change settings; returns every setting that differs from its default afterwards.
+        """Change the settings of a topic.
 
-        An indefinite error is raised rather than tried again: others may have changed the settings
-        meanwhile, and a change that is made a second time would undo theirs.
+        The call is not retried after an indefinite error, because a second attempt could undo a
+        change that someone else has made in the meantime.
 
         Args:
-            name: Of the topic.
-            config: Settings and their new values.
-            unset: Names of settings that shall have their defaults again.
-            validate_only: Check it, and change nothing.
+            name: The name of the topic.
+            config: The settings to change, by name. Durations may be timedeltas.
+            unset: The names of settings to reset to their defaults.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            All settings that differ from their defaults after the change.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
         """
         check_text(name=name)
         answer = await self._metadata.call_any(
@@ -420,7 +541,19 @@ class Admin(
     async def add_partitions(
         self, name: str, partitions: int, *, validate_only: bool = False
     ) -> TopicDescription:
-        """Give the topic `partitions` partitions in all."""
+        """Increase the number of partitions of a topic.
+
+        Args:
+            name: The name of the topic.
+            partitions: The new total number of partitions.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The topic with all its partitions, without its settings.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+        """
         check_text(name=name)
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}AddPartitions",
@@ -435,7 +568,14 @@ class Admin(
         return _topic(answer.topic)
 
     async def delete_topic(self, name: str) -> None:
-        """Delete the topic and its data."""
+        """Delete a topic and all its records.
+
+        Args:
+            name: The name of the topic.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+        """
         check_text(name=name)
         self._created.pop(name, None)
         await self._metadata.call_any(
@@ -446,7 +586,11 @@ class Admin(
         )
 
     async def list_topics(self) -> list[TopicListing]:
-        """Every topic, by name."""
+        """List the topics.
+
+        Returns:
+            A summary of each topic, sorted by name.
+        """
         listed: list[TopicListing] = []
         token = ""
         while True:
@@ -462,7 +606,17 @@ class Admin(
                 return listed
 
     async def describe_topic(self, name: str) -> TopicDescription:
-        """One topic with its leaders and settings."""
+        """Describe a topic.
+
+        Args:
+            name: The name of the topic.
+
+        Returns:
+            The topic with its partitions, leaders and settings.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+        """
         check_text(name=name)
         deadline_ms = self._clock.monotonic_ms() + self._metadata.policy.unknown_topic_wait_ms
         while True:
@@ -483,7 +637,11 @@ class Admin(
     # Cluster and offsets.
 
     async def describe_cluster(self) -> ClusterDescription:
-        """Nodes and counts."""
+        """Describe the cluster.
+
+        Returns:
+            The nodes, versions and counts, as the answering node sees them.
+        """
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}DescribeCluster",
             pb.DescribeClusterRequest(),
@@ -499,10 +657,19 @@ class Admin(
     async def list_offsets(
         self, partitions: Sequence[tuple[str, int]], position: Position | datetime
     ) -> dict[TopicPartition, OffsetAtTime]:
-        """Offsets of (topic, partition) pairs.
+        """Look up the start, the end or a time in partitions.
 
-        `position`: "earliest", "latest", or a time: Unix milliseconds, or a datetime with a time
-        zone (the first offset whose timestamp is at or after; the end when all are before).
+        Args:
+            partitions: The partitions, as (topic, number) pairs.
+            position: "earliest", "latest", or a time as Unix milliseconds or a datetime with a time
+                zone. A time selects the first record at or after it, or the end if there is none.
+
+        Returns:
+            The offset in each partition.
+
+        Raises:
+            TopicUnknown: A topic does not exist.
+            ValueError: A partition does not exist, or `position` is invalid.
         """
         if not isinstance(position, str):
             position = milliseconds("position", position)
@@ -516,11 +683,21 @@ class Admin(
         return await self._metadata.by_current_ids(look_up)
 
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
-        """Delete, for ever, the records below an offset of each partition.
+        """Permanently delete the oldest records of partitions.
 
-        Returns where each log begins now: at the batch that holds the offset, which is kept
-        whole. An offset below the present start changes nothing; one above the end raises
-        OffsetOutOfRange, other partitions may have been trimmed then.
+        The batch that contains the given offset is kept whole. An offset below the current start
+        changes nothing.
+
+        Args:
+            before: The offset below which to delete, for each (topic, number) pair.
+
+        Returns:
+            The new start offset of each partition.
+
+        Raises:
+            OffsetOutOfRange: An offset is after the end of its partition. Other partitions may have
+                been trimmed.
+            TopicUnknown: A topic does not exist.
         """
         offsets = {
             pair: offset_number(offset) for pair, offset in by_partition("before", before).items()
@@ -536,7 +713,15 @@ class Admin(
         return {pair: results[identity].start_offset for pair, identity in ids.items()}
 
     async def describe_node(self, address: str, topic: str = "") -> NodeReplicas:
-        """What the node at host:port itself stores, of one topic or of all."""
+        """Ask one node which replicas it stores.
+
+        Args:
+            address: The node's address, as "host:port".
+            topic: Report only this topic. By default all topics are reported.
+
+        Returns:
+            The node's replicas and its free disk space.
+        """
         check_text(topic=topic)
         answer = await self._stored(address, pb.DescribeReplicasRequest(topic=topic))
         replicas = tuple(
@@ -552,9 +737,16 @@ class Admin(
         return NodeReplicas(answer.node_id, answer.disk_free_bytes, replicas)
 
     async def describe_damage(self, address: str) -> NodeDamage:
-        """What of the logs on the node at host:port is damaged and not repaired yet, as far as it
-        was met, and what else is wrong with the node; nothing is read for it. A node of an older
-        version tells of none."""
+        """Ask one node for its unrepaired damage and its other problems.
+
+        The node reports what it has already found, and does not scan its logs for this call.
+
+        Args:
+            address: The node's address, as "host:port".
+
+        Returns:
+            The damage and the problems. A node of an older version reports none.
+        """
         answer = await self._stored(address, pb.DescribeReplicasRequest(damage_only=True))
         node_id, told = answer.node_id, answer.security
         security = view(NodeSecurity, told, listeners=dict(told.listeners))
@@ -585,14 +777,21 @@ class Admin(
                     raise
 
     def _to(self, address: str) -> Connection:
-        """The connection to host:port. Raises TypeError, ValueError."""
+        """Return the connection to "host:port". Raises TypeError or ValueError."""
         check_text(address=address)
         return self._metadata.connections.to(*parse_bootstrap([address]))
 
     async def describe_replicas(self, topic: str = "") -> list[ReplicaDescription]:
-        """The replicas on every live node, of one topic or of all, by topic, partition and node.
+        """Collect the replicas of all live nodes. A node that does not answer is left out.
 
-        A node that does not answer is left out; nodes that are not live are not asked.
+        Args:
+            topic: Report only this topic. By default all topics are reported.
+
+        Returns:
+            The replicas, sorted by topic, partition and node.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
         """
         if topic:
             with suppress(PermissionDenied):  # it only tells a misspelt name
@@ -620,12 +819,21 @@ class Admin(
         accept_data_loss: str = "",
         dry_run: bool = False,
     ) -> Recovery:
-        """Make the replica on the node at host:port the partition's only one: the majority of the
-        others is gone for good.
+        """Make one replica a partition's only replica, after its majority is permanently lost.
 
-        `accept_data_loss` must be "TOPIC/PARTITION", unless it is a `dry_run`: what only the lost
-        replicas had is lost. Refused while the node hears of a majority. Nobody compares it with other
-        replicas that are left: ask `other_nodes` with dry runs first, and take the best.
+        Records that only the lost replicas had are lost. The node refuses while it is in contact
+        with a majority. It does not compare its replica with other surviving ones, so first make a
+        dry run on each of `Recovery.other_nodes`, and choose the best.
+
+        Args:
+            address: The address of the node with the surviving replica, as "host:port".
+            topic: The name of the topic.
+            partition: The number of the partition.
+            accept_data_loss: The confirmation "TOPIC/PARTITION". A dry run does not need it.
+            dry_run: If True, report what would be kept and change nothing.
+
+        Returns:
+            What the partition continues with.
         """
         check_text(topic=topic, accept_data_loss=accept_data_loss)
         connection = self._to(address)
@@ -646,10 +854,17 @@ class Admin(
     async def force_recover_cluster(
         self, address: str, *, accept_data_loss: str = "", dry_run: bool = False
     ) -> Recovery:
-        """As `force_recover`, for the metadata of the cluster, on a controller; also while that
-        does not get beyond its start.
+        """Make one controller the only replica of the metadata, after its majority is lost.
 
-        `accept_data_loss` must be the cluster's id, unless it is a `dry_run`.
+        This works like `force_recover`. It also works while the node cannot finish starting.
+
+        Args:
+            address: The address of the surviving controller, as "host:port".
+            accept_data_loss: The cluster's id, as a confirmation. A dry run does not need it.
+            dry_run: If True, report what would be kept and change nothing.
+
+        Returns:
+            What the metadata continues with.
         """
         check_text(accept_data_loss=accept_data_loss)
         connection = self._to(address)

@@ -1,8 +1,8 @@
-"""What operators ask of consumer groups, and do to their committed offsets.
+"""The methods of `Admin` that describe consumer groups and change their committed offsets.
 
-Members, owners and committed offsets come from a group's coordinator; where the logs begin and end,
-and how old the oldest unread record is, from the leaders of the partitions, a moment later. A leader
-that does not answer soon leaves the lag of its partitions unknown: the rest is told all the same.
+Members, owners and committed offsets come from the consumer group's coordinator. The bounds of each
+log and the age of its oldest unread record come from the partition's leader, a moment later. If a
+leader does not answer soon, the lag of its partitions is unknown and the rest is still reported.
 """
 
 from __future__ import annotations
@@ -43,13 +43,15 @@ from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
 LAG_TIMEOUT_MS: Final = 3_000.0
-"""The lag is told beside other things, which do not wait longer for it."""
+"""How long the rest of a description waits for the lag."""
 PAGE_SIZE: Final = 1_000
-"""Groups, and offsets with up to 4 KiB of metadata each: a page must fit into a message."""
+"""The number of consumer groups or offsets per page. A page must fit into one message, even with 4
+KiB of metadata per offset.
+"""
 
 
 class GroupOperations:
-    """The part of `Admin` for consumer groups."""
+    """The base class of `Admin` for consumer groups."""
 
     _metadata: ClusterMetadata
     _lookup: OffsetLookup
@@ -58,10 +60,13 @@ class GroupOperations:
     # What there is.
 
     async def list_groups(self) -> list[GroupListing]:
-        """Every group of the cluster, by name.
+        """List the consumer groups.
 
-        Each node tells of the groups that it coordinates; one that does not answer is asked again.
-        A group whose coordinator is being elected is left out. Raises ClientError.
+        Each node reports the consumer groups that it coordinates, and a node that does not answer
+        is asked again. A consumer group whose coordinator is being elected is left out.
+
+        Returns:
+            A summary of each consumer group, sorted by name.
         """
         patience = Patience(self._metadata.environment, self._metadata.policy.total_timeout_ms)
         while True:
@@ -90,11 +95,26 @@ class GroupOperations:
         return [found[name] for name in sorted(found)]
 
     async def describe_group(self, name: str, *, lag: bool = True) -> GroupDescription:
-        """Members, committed offsets and lag, rebalances, and what does not look right.
+        """Describe a consumer group.
 
-        `lag` False: the leaders of the partitions are not asked. Of a group with more than 20,000
-        offsets only so many are told, and what they note only as far as it fits into 1 MiB.
-        Raises ClientError; its reason is UNKNOWN_GROUP when there is no such group.
+        At most 20,000 committed offsets are reported, and at most 1 MiB of their metadata.
+
+        Args:
+            name: The name of the consumer group.
+            lag: If True (the default), also ask the partitions' leaders in order to compute the
+                lag.
+
+        Returns:
+            Its members, committed offsets, lag, recent rebalances and problems.
+
+        Raises:
+            GroupUnknown: The consumer group does not exist.
+
+        Example:
+            ```python
+            group = await admin.describe_group("billing")
+            print(group.phase, len(group.members), group.lag_records)
+            ```
         """
         check_text(name=name)
         told = await self._described(name)
@@ -130,8 +150,17 @@ class GroupOperations:
         )
 
     async def group_offsets(self, name: str) -> dict[TopicPartition, CommittedOffset]:
-        """Every committed offset of the group, by topic and number. Raises ClientError; its reason
-        is UNKNOWN_GROUP when there is no such group."""
+        """Return all committed offsets of a consumer group.
+
+        Args:
+            name: The name of the consumer group.
+
+        Returns:
+            The committed offset of each partition, sorted by topic and number.
+
+        Raises:
+            GroupUnknown: The consumer group does not exist.
+        """
         check_text(name=name)
         told = await self._described(name)
         names = Names(told.topics)
@@ -144,21 +173,34 @@ class GroupOperations:
     async def reset_group_offsets(
         self, name: str, offsets: Mapping[tuple[str, int], int], *, create: bool = False
     ) -> int:
-        """Set committed offsets, whether the group has members or not; returns the group's epoch.
+        """Set the committed offsets of a consumer group, even while it has members.
 
-        Members that own one of the partitions lose it and are given it anew, at the new offset;
-        what they commit meanwhile is refused. With members of Kafka's classic protocol it raises
-        GroupInUse.
+        A member that owns one of the partitions loses it, and gets it again at the new offset. Its
+        commits in between are refused. The call is not retried after an indefinite error, because
+        others may have moved the offsets in the meantime.
 
         Args:
-            name: of the group.
-            offsets: the next record to read by (topic, partition); from the log's start to its
-                end.
-            create: a group that does not exist is made; its epoch is told as 0.
+            name: The name of the consumer group.
+            offsets: The offset of the next record to read, for each (topic, number) pair. It must
+                be between the start and the end of the partition.
+            create: If True, create the consumer group if it does not exist.
 
-        Raises OffsetOutOfRange, TopicUnknown, ValueError for a partition that the topic does not
-        have or for no partition at all, ClientError (UNKNOWN_GROUP; an indefinite error is not
-        tried again: others may have moved the offsets meanwhile).
+        Returns:
+            The consumer group's epoch, or 0 if this call created it.
+
+        Raises:
+            GroupUnknown: The consumer group does not exist, and `create` is False.
+            GroupInUse: It has members that use Kafka's classic protocol.
+            OffsetOutOfRange: An offset is outside its partition.
+            TopicUnknown: A topic does not exist.
+            ValueError: A partition does not exist, or `offsets` is empty.
+
+        Example:
+            ```python
+            starts = await admin.list_offsets([("orders", 0)], "earliest")
+            offsets = {partition: start.offset for partition, start in starts.items()}
+            await admin.reset_group_offsets("billing", offsets)
+            ```
         """
         check_text(name=name)
         positions = {
@@ -195,10 +237,20 @@ class GroupOperations:
         return answer.group_epoch
 
     async def delete_group_offsets(self, name: str, partitions: Sequence[tuple[str, int]]) -> int:
-        """Forget committed offsets; returns how many there were.
+        """Delete some committed offsets of a consumer group.
 
-        Raises TopicUnknown, ValueError, ClientError (UNKNOWN_GROUP; GROUP_SUBSCRIBED when members
-        subscribe to one of the topics).
+        Args:
+            name: The name of the consumer group.
+            partitions: The partitions, as (topic, number) pairs.
+
+        Returns:
+            The number of offsets that were deleted.
+
+        Raises:
+            GroupUnknown: The consumer group does not exist.
+            GroupInUse: A member subscribes to one of the topics.
+            TopicUnknown: A topic does not exist.
+            ValueError: A partition does not exist.
         """
         check_text(name=name)
         ids = await self._metadata.partition_ids(topic_partitions(partitions))
@@ -215,9 +267,17 @@ class GroupOperations:
         return answer.deleted_count
 
     async def delete_group(self, name: str) -> int:
-        """Forget a group that has no members; returns how many committed offsets went with it.
+        """Delete a consumer group that has no members, with its committed offsets.
 
-        Raises ClientError (UNKNOWN_GROUP, GROUP_NOT_EMPTY).
+        Args:
+            name: The name of the consumer group.
+
+        Returns:
+            The number of offsets that were deleted.
+
+        Raises:
+            GroupUnknown: The consumer group does not exist.
+            GroupInUse: It has members.
         """
         check_text(name=name)
         answer = await self._coordinators.call(
@@ -273,7 +333,7 @@ class GroupOperations:
     async def _records_at(
         self, pairs: Sequence[TopicPartition], commits: Mapping[TopicPartition, CommittedOffset]
     ) -> dict[TopicPartition, RecordAt]:
-        """Of the partitions whose leaders answer in time."""
+        """Return the oldest unread record of each partition whose leader answers in time."""
         by_topic: dict[str, list[TopicPartition]] = {}
         for pair in pairs:
             by_topic.setdefault(pair.topic, []).append(pair)

@@ -1,8 +1,7 @@
-"""What operators are told of consumer groups: frozen values, with topics by name.
+"""The immutable values in which `Admin` describes consumer groups.
 
-Times are Unix milliseconds; how long something lasts is told by the coordinator, in milliseconds or
-seconds as the name says, so that clocks need not agree. Only the lag in seconds compares clocks: this
-machine's with the timestamps of records.
+Times are Unix milliseconds. The coordinator computes durations, so clocks need not agree. Only the
+lag in seconds compares two clocks: this machine's, and the one that stamped the records.
 """
 
 from __future__ import annotations
@@ -18,29 +17,29 @@ from streamlog.v1 import group_service_pb2 as pb
 
 
 class GroupPhase(StrEnum):
-    """What a group is doing."""
+    """The state of a consumer group."""
 
     EMPTY = "empty"
-    """It has no members."""
+    """The consumer group has no members."""
     STABLE = "stable"
-    """Every member owns what it shall own."""
+    """Every member owns its target partitions."""
     RECONCILING = "reconciling"
-    """Partitions are on their way from one member to another."""
+    """Partitions are moving from one member to another."""
     UNKNOWN = "unknown"
-    """The node told one that this client does not know."""
+    """The node reported a state that this client does not know."""
 
 
 class MemberPhase(StrEnum):
-    """Where a member is on the way to what it shall own."""
+    """The state of one member of a consumer group."""
 
     STABLE = "stable"
-    """It owns what it shall own."""
+    """The member owns its target partitions."""
     REVOKING = "revoking"
-    """It has something to give up, and is given nothing meanwhile."""
+    """The member must give up partitions, and gets no new ones until it has."""
     WAITING = "waiting"
-    """Others have yet to give up what it shall own."""
+    """The member waits for others to give up its target partitions."""
     UNKNOWN = "unknown"
-    """The node told one that this client does not know."""
+    """The node reported a state that this client does not know."""
 
 
 _GROUP_PHASES: Final[Mapping[int, GroupPhase]] = {
@@ -57,137 +56,204 @@ _MEMBER_PHASES: Final[Mapping[int, MemberPhase]] = {
 
 @dataclass(frozen=True, slots=True)
 class GroupListing:
-    """A consumer group in a list."""
+    """The summary of a consumer group that `Admin.list_groups` returns.
+
+    Attributes:
+        name: The name of the consumer group.
+        phase: Its state.
+        member_count: The number of its members.
+        epoch: A counter that increases with each rebalance.
+        assignor: The assignor in use, or "" if there is none yet.
+        offset_count: The number of its committed offsets.
+        coordinator_node_id: The id of the node that coordinates it.
+        protocol_type: The protocol type, such as "consumer", if it uses Kafka's classic protocol.
+            Otherwise it is "".
+    """
 
     name: str
     phase: GroupPhase
     member_count: int
     epoch: int
-    """Counts the group's changes."""
     assignor: str
-    """In force; empty: none yet."""
     offset_count: int
-    """Positions that it has committed."""
     coordinator_node_id: int
     protocol_type: str = ""
-    """Of a group of Kafka's classic protocol, such as "consumer"; empty: it is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommittedOffset:
-    """A committed offset of a group in a partition."""
+    """A consumer group's committed offset in one partition.
+
+    Attributes:
+        offset: The offset of the next record to read.
+        leader_term: The term of the preceding record as the reader saw it, or 0 if it gave none.
+        metadata: The note that was committed with the offset.
+        committed_at_ms: The time of the commit, in Unix milliseconds.
+    """
 
     offset: int
-    """The next record to read, not the last one read."""
     leader_term: int
-    """Term of the record before it, as the reader saw it; 0: not told."""
     metadata: str
-    """Whatever the committer noted."""
     committed_at_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class HeldRecords:
-    """Records of one partition that a member has taken and is slow to finish."""
+    """Records of one partition that a member has taken and is slow to finish.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        start_offset: The offset of the first of them.
+        end_offset: The offset after the last of them.
+        for_ms: How long the member has reported them. It took them one or two heartbeats earlier.
+    """
 
     topic: str
     partition: int
     start_offset: int
     end_offset: int
-    """The offset after the last of them."""
     for_ms: int
-    """For how long the member has reported them. It took them one or two heartbeats earlier."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupMember:
-    """A member of a group."""
+    """A member of a consumer group, as its coordinator sees it.
+
+    Attributes:
+        member_id: The id of the member.
+        instance_id: The instance id of a static member, or "" for a dynamic one.
+        client_id: The `client_id` of its consumer.
+        client_host: The host that it connects from.
+        phase: Its state.
+        epoch: The epoch that it has reached.
+        joined_at_ms: The time at which it joined, in Unix milliseconds.
+        connected: Whether it has an open stream to the coordinator.
+        silent_ms: The time since the coordinator last received anything from it.
+        idle_ms: The time since it last processed records or found none to process. It is 0 while
+            the member owns no partitions.
+        assigned: The partitions that it may read.
+        revoking: The partitions that it has been asked to give up.
+        target: The partitions that it should own once the rebalance is over.
+        topics: The topics that it subscribes to by name.
+        pattern: The pattern that it subscribes to, or "".
+        missing_topics: The subscribed topics that do not exist.
+        session_timeout_ms: Its session timeout.
+        rebalance_timeout_ms: Its rebalance timeout.
+        held: The slow records that its last heartbeat reported. Kafka clients and older clients
+            report none.
+    """
 
     member_id: str
     instance_id: str
-    """Of a static member; empty: a dynamic one."""
     client_id: str
     client_host: str
     phase: MemberPhase
     epoch: int
     joined_at_ms: int
     connected: bool
-    """It has a stream to the coordinator."""
     silent_ms: int
-    """Since the coordinator heard of it last."""
     idle_ms: int
-    """Since it last handled records, or found none to handle; 0 while it owns nothing."""
     assigned: tuple[TopicPartition, ...]
-    """What it may read."""
     revoking: tuple[TopicPartition, ...]
-    """What it was asked to give up."""
     target: tuple[TopicPartition, ...]
-    """What it shall own."""
     topics: tuple[str, ...]
-    """Named by its subscription."""
     pattern: str
-    """Of its subscription; empty: none."""
     missing_topics: tuple[str, ...]
-    """Named by its subscription, and not there."""
     session_timeout_ms: int
     rebalance_timeout_ms: int
     held: tuple[HeldRecords, ...] = ()
-    """Its last heartbeat reported these records. Kafka's and older clients report none."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupPartitionLag:
-    """How far a group is in a partition that it subscribes to, or has a committed offset of."""
+    """A consumer group's progress in a partition that it subscribes to or has committed in.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        member_id: The member that owns the partition, or "" if none does.
+        committed: The committed offset. If it is None, a reader starts where its own policy says.
+        start_offset: The first offset of the partition, or None if its leader did not answer.
+        end_offset: The offset after its last committed entry, or None if its leader did not answer.
+        lag_records: The number of offsets from the oldest unread record to the end, including
+            control entries. It is None if the leader did not answer or nothing was committed.
+        lag_seconds: The age of the oldest unread record by its timestamp, or 0.0 if there is none.
+            It is None whenever `lag_records` is.
+    """
 
     topic: str
     partition: int
     member_id: str
-    """Who owns it; empty: nobody."""
     committed: CommittedOffset | None
-    """None: nothing was committed; a reader begins where its own policy says."""
     start_offset: int | None
-    """First offset of the log; None: its leader did not answer."""
     end_offset: int | None
-    """Committed end of the log, exclusive; None: its leader did not answer."""
     lag_records: int | None
-    """Offsets from the oldest unread record to the end, 0 when there is none; control batches in
-    between count. None: not known, or nothing was committed."""
     lag_seconds: float | None
-    """Age of the oldest unread record by its timestamp, 0.0 when there is none; None as above."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupRebalance:
-    """Why a group's epoch moved."""
+    """A past rebalance of a consumer group.
+
+    Attributes:
+        epoch: The epoch that the rebalance began.
+        cause: One of "member_joined", "member_returned", "subscription_changed", "member_left",
+            "session_expired", "rebalance_timed_out", "no_progress", "topics_changed" and
+            "offsets_reset".
+        at_ms: The time of the rebalance, in Unix milliseconds.
+        member_id: The member that caused it, or "".
+        detail: An explanation for people.
+    """
 
     epoch: int
-    """That began."""
     cause: str
-    """member_joined, member_returned, subscription_changed, member_left, session_expired,
-    rebalance_timed_out, no_progress, topics_changed or offsets_reset."""
     at_ms: int
     member_id: str
-    """Whom it is about; empty: nobody."""
     detail: str
 
 
 @dataclass(frozen=True, slots=True)
 class GroupFinding:
-    """Something about a group that does not look right."""
+    """A problem that the coordinator has noticed in a consumer group.
+
+    Attributes:
+        kind: "no_progress", "partition_unowned" or "topic_missing".
+        for_ms: How long the coordinator has seen the problem, or 0 if it does not measure that.
+        member_id: The affected member, or "".
+        partition: The affected partition, or None.
+        detail: An explanation for people.
+    """
 
     kind: str
-    """no_progress, partition_unowned or topic_missing."""
     for_ms: int
-    """As long as the coordinator has seen it; 0: that is not counted."""
     member_id: str
-    """Empty: not about a member."""
     partition: TopicPartition | None
     detail: str
 
 
 @dataclass(frozen=True, slots=True)
 class GroupDescription:
-    """All about a group."""
+    """The full state of a consumer group, as `Admin.describe_group` returns it.
+
+    Attributes:
+        name: The name of the consumer group.
+        phase: Its state.
+        epoch: A counter that increases with each rebalance.
+        assignor: The assignor in use, or "" if there is none yet.
+        coordinator_node_id: The id of the node that coordinates it.
+        coordinator_term: The Raft term of that coordinator.
+        members: Its members, in the order in which they joined.
+        partitions: The partitions that it subscribes to or has committed in, sorted by topic and
+            number.
+        unowned: The subscribed partitions that no member owns.
+        rebalances: Up to 16 recent rebalances, with the newest last.
+        findings: The problems that the coordinator has noticed.
+        empty_since_ms: The time since which it has had no members, in Unix milliseconds, or 0 if it
+            has members.
+        protocol_type: The protocol type, such as "consumer", if it uses Kafka's classic protocol.
+            Otherwise it is "".
+    """
 
     name: str
     phase: GroupPhase
@@ -196,57 +262,50 @@ class GroupDescription:
     coordinator_node_id: int
     coordinator_term: int
     members: tuple[GroupMember, ...]
-    """In the order in which they joined."""
     partitions: tuple[GroupPartitionLag, ...]
-    """Subscribed, or with a committed offset; by topic and number."""
     unowned: tuple[TopicPartition, ...]
-    """Subscribed, and nobody owns them."""
     rebalances: tuple[GroupRebalance, ...]
-    """The newest last, at most 16."""
     findings: tuple[GroupFinding, ...]
     empty_since_ms: int
-    """0: it has members."""
     protocol_type: str = ""
-    """As in GroupListing."""
 
     @property
     def lag_records(self) -> int | None:
-        """Of all partitions whose lag is known; None when there is none."""
+        """The total lag of all partitions whose lag is known, or None if none is known."""
         known = [each.lag_records for each in self.partitions if each.lag_records is not None]
         return sum(known) if known else None
 
     @property
     def lag_seconds(self) -> float | None:
-        """The longest of all partitions; None when none is known."""
+        """The largest lag in seconds of any partition, or None if none is known."""
         known = [each.lag_seconds for each in self.partitions if each.lag_seconds is not None]
         return max(known) if known else None
 
 
 class Names:
-    """Topics by id, as a message tells them."""
+    """Maps the topic ids in a response to topic names."""
 
     def __init__(self, topics: Iterable[pb.GroupTopic]) -> None:
         self._names = {topic.topic_id: topic.topic for topic in topics}
 
     def __getitem__(self, topic_id: int) -> str:
-        """A topic that was deleted a moment ago has no name: its id in brackets."""
+        """Return a topic's name, or its id in parentheses if it has just been deleted."""
         return self._names.get(topic_id, f"({topic_id})")
 
     def known(self, topic_id: int) -> bool:
-        """It has a name."""
+        """Return whether the response names this topic."""
         return topic_id in self._names
 
     def pairs(self, partitions: Iterable[pb.GroupPartition]) -> tuple[TopicPartition, ...]:
-        """By topic and number."""
+        """Convert partitions, and sort them by topic and number."""
         return tuple(sorted(self.pair(each) for each in partitions))
 
     def pair(self, partition: pb.GroupPartition | pb.GroupOffset) -> TopicPartition:
-        """With its topic's name."""
         return TopicPartition(self[partition.topic_id], partition.partition)
 
 
 def listing(summary: pb.GroupSummary, node_id: int) -> GroupListing:
-    """From the wire."""
+    """Convert a consumer group's summary from protobuf."""
     return view(
         GroupListing,
         summary,
@@ -258,12 +317,12 @@ def listing(summary: pb.GroupSummary, node_id: int) -> GroupListing:
 
 
 def group_phase(number: int) -> GroupPhase:
-    """From the wire."""
+    """Convert a consumer group's phase from protobuf."""
     return _GROUP_PHASES.get(number, GroupPhase.UNKNOWN)
 
 
 def member(told: pb.MemberDescription, names: Names) -> GroupMember:
-    """From the wire."""
+    """Convert a member from protobuf."""
     return view(
         GroupMember,
         told,
@@ -277,6 +336,6 @@ def member(told: pb.MemberDescription, names: Names) -> GroupMember:
 
 
 def finding(told: pb.GroupFinding, names: Names) -> GroupFinding:
-    """From the wire."""
+    """Convert a finding from protobuf."""
     partition = names.pair(told.partition) if told.HasField("partition") else None
     return view(GroupFinding, told, partition=partition)

@@ -1,4 +1,4 @@
-"""The last hour of traffic and lag, which each node keeps in memory."""
+"""The methods of `Admin` that read the last hour of metrics, which each node keeps in memory."""
 
 from __future__ import annotations
 
@@ -20,23 +20,35 @@ from streamlog.client.operate.operations import live_nodes
 from streamlog.v1 import admin_service_pb2 as pb
 
 ANSWER_TIMEOUT_MS: Final = 1_000.0
-"""A node that does not answer within so long is left out."""
+"""A node that does not answer within this time is left out."""
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """One metric of one node."""
+    """The recent values of one metric on one node.
+
+    Attributes:
+        node_id: The id of the node.
+        name: The name of the metric, such as "records_in".
+        points: (Unix milliseconds, value) pairs, oldest first. The times are multiples of 10,000 on
+            all nodes. A time for which the node has no value is left out.
+    """
 
     node_id: int
     name: str
     points: tuple[tuple[int, float], ...]
-    """(Unix milliseconds, value), oldest first. Times are multiples of 10,000 on all nodes; one at
-    which the node knew no value is left out."""
 
 
 @dataclass(frozen=True, slots=True)
 class TopicRates:
-    """Per second, of all nodes together; bytes as they are stored, compressed."""
+    """The traffic of a topic, summed over all nodes. Bytes are counted as stored, compressed.
+
+    Attributes:
+        records_in: Records produced per second.
+        bytes_in: Bytes produced per second.
+        records_out: Records fetched per second.
+        bytes_out: Bytes fetched per second.
+    """
 
     records_in: float = 0.0
     bytes_in: float = 0.0
@@ -45,19 +57,32 @@ class TopicRates:
 
 
 class MetricOperations:
-    """The part of `Admin` that reads metrics. All live nodes are asked at once; one that does not
-    answer within a second, or whose version does not know the call, is left out."""
+    """The base class of `Admin` for metrics.
+
+    All live nodes are asked at once. A node that does not answer within a second, or whose version
+    lacks the call, is left out.
+    """
 
     _metadata: ClusterMetadata
 
     async def metric_history(
         self, topic: str | None = None, group: str | None = None
     ) -> list[Series]:
-        """The last hour in steps of 10 s, by node.
+        """Return the last hour of traffic, or of a consumer group's lag, in steps of 10 s.
 
-        "records_in", "bytes_in", "records_out" and "bytes_out" per second: of all topics, or of
-        `topic`. With `group`: its "lag_records" and "lag_seconds", from each node that was its
-        coordinator; where two have a point of the same time, take the larger one.
+        A node that does not answer within a second is left out.
+
+        Args:
+            topic: Report the traffic of this topic. The default is all topics together.
+            group: Report the lag of this consumer group instead of traffic.
+
+        Returns:
+            Each node's series "records_in", "bytes_in", "records_out" and "bytes_out", per second.
+                With `group`, the series "lag_records" and "lag_seconds" of each node that was its
+                coordinator. If two nodes have a lag for the same time, use the larger one.
+
+        Raises:
+            ValueError: Both `topic` and `group` are given.
         """
         if topic is not None and group is not None:
             raise ValueError("give a topic or a group, not both")
@@ -70,11 +95,17 @@ class MetricOperations:
         return _series_of(await self._histories(request))
 
     async def queue_history(self, name: str) -> list[Series]:
-        """Return the last hour of a queue in steps of 10 s, from each node that was its coordinator.
+        """Return the last hour of a queue's metrics, in steps of 10 s.
 
-        The series are "queue_backlog" and "queue_leased", in messages, and "queue_deliveries" and
-        "queue_acknowledged", per second. Where two nodes have a point of the same time, take the
-        larger one. It needs the permission to describe the cluster.
+        This needs the permission to describe the cluster.
+
+        Args:
+            name: The name of the queue.
+
+        Returns:
+            The series of each node that was the queue's coordinator. "queue_backlog" and
+                "queue_leased" count messages. "queue_deliveries" and "queue_acknowledged" are rates
+                per second. If two nodes have a point for the same time, use the larger one.
         """
         check_text(name=name)
         if not name:
@@ -84,7 +115,11 @@ class MetricOperations:
         return [each for each in _series_of(answers) if each.name.startswith("queue_")]
 
     async def topic_rates(self) -> dict[str, TopicRates]:
-        """The newest step of 10 s, by topic; one without traffic is left out."""
+        """Return the traffic of each topic in the most recent step of 10 s.
+
+        Returns:
+            The rates by topic name. Topics without traffic are left out.
+        """
         rates: dict[str, TopicRates] = {}
         answers = await self._histories(pb.GetMetricHistoryRequest(topic_rates=True))
         for answer in answers.values():
@@ -97,7 +132,7 @@ class MetricOperations:
     async def _histories(
         self, request: pb.GetMetricHistoryRequest
     ) -> dict[int, pb.GetMetricHistoryResponse]:
-        """By node. A refusal is raised if no node answers."""
+        """Return each live node's response by node id. Raise a refusal only if none answers."""
         answers: dict[int, pb.GetMetricHistoryResponse] = {}
         refusals: list[ClientError] = []
 

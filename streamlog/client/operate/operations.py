@@ -1,9 +1,9 @@
-"""What operators ask of a cluster: nodes out of service and gone, partitions elsewhere.
+"""The methods of `Admin` that take nodes out of service and move partitions.
 
-Every change is committed when its call returns; what follows from it (copies, hand-overs) is carried
-out by the nodes, and seen in `list_moves`, `describe_topic` and `describe_cluster`. A change may be
-asked for again: it does nothing then. All the same the client itself repeats one after an indefinite
-error only where nobody else's change could be undone by it.
+A change is committed when its call returns. The nodes then copy replicas and transfer leadership in
+the background, which `list_moves`, `describe_topic` and `describe_cluster` show. Repeating a change
+does nothing. Even so, the client retries after an indefinite error only if that cannot undo someone
+else's change.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from streamlog.v1 import log_service_pb2
 from streamlog.v1.log_service_pb2 import GetMetadataRequest, GetMetadataResponse
 
 PROGRESS_TIMEOUT_MS: Final = 2_000.0
-"""A leader that does not tell its progress within so long is left out."""
+"""A leader that does not report its progress within this time is left out."""
 
 
 class NodeCondition(StrEnum):
-    """What operators want of a node."""
+    """The service state that an operator has set for a node."""
 
     ACTIVE = "active"
-    """Takes part."""
+    """The node is in normal service."""
     MAINTENANCE = "maintenance"
-    """Keeps its replicas, leads nothing that another can lead, gets no new replicas."""
+    """The node keeps its replicas, gets no new ones, and leads only what no other node can."""
     DRAINING = "draining"
-    """Gets no new replicas, and gives away those it has; drained when it holds none."""
+    """The node gets no new replicas and gives away those it has. It is drained when it has none."""
 
 
 _TO_WIRE: Final[Mapping[NodeCondition, log_service_pb2.NodeCondition]] = {
@@ -55,52 +55,75 @@ def _condition(name: NodeCondition | str) -> NodeCondition:
 
 
 def condition_from_wire(number: int) -> NodeCondition:
-    """One that this client does not know counts as active."""
+    """Convert a condition from protobuf. An unknown one counts as active."""
     return _FROM_WIRE.get(number, NodeCondition.ACTIVE)
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionAssignment:
-    """Where a partition shall live."""
+    """The nodes that should hold the replicas of a partition.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        node_ids: 1 to 7 different nodes. The first is the preferred leader.
+    """
 
     topic: str
     partition: int
     node_ids: tuple[int, ...]
-    """1 to 7 different nodes; the first is the preferred leader."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaCopy:
-    """A replica that is being filled."""
+    """A new replica that is catching up with its leader.
+
+    Attributes:
+        node_id: The id of the node that receives the replica.
+        end_offset: The offset below which the replica has everything on disk. While the whole log
+            is being copied, it is the offset up to which the log has been sent.
+    """
 
     node_id: int
     end_offset: int
-    """It has everything below, durably; while a copy of the whole log is under way: what was sent of
-    it."""
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionMove:
-    """A partition on its way."""
+    """A partition that is being moved to other nodes.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        node_ids: The nodes that should hold it, with the preferred leader first.
+        leaving_node_ids: The nodes that keep a replica until the move is done.
+        leader_node_id: The id of the leader's node, or 0 if no leader is known.
+        progress_known: Whether the leader has reported the following three fields.
+        start_offset: The start of the leader's log.
+        end_offset: The end of the leader's log.
+        copies: The new replicas that do not vote yet. If there are none, all have nearly caught up
+            and the move will finish soon.
+    """
 
     topic: str
     partition: int
     node_ids: tuple[int, ...]
-    """Nodes that shall hold it, the preferred leader first."""
     leaving_node_ids: tuple[int, ...]
-    """Nodes that hold a replica until the move is done."""
     leader_node_id: int
-    """0: none is known."""
     progress_known: bool
-    """Its leader told the fields below."""
     start_offset: int
     end_offset: int
-    """Of the leader's log."""
     copies: tuple[ReplicaCopy, ...]
-    """Those that do not vote yet; empty: all have nearly everything, and the rest is quick."""
 
     def share_of(self, copy: ReplicaCopy) -> float:
-        """Of the leader's log that a replica has: 0.0 to 1.0."""
+        """Return how much of the leader's log a new replica has.
+
+        Args:
+            copy: One of `copies`.
+
+        Returns:
+            A fraction from 0.0 to 1.0.
+        """
         length = self.end_offset - self.start_offset
         if length <= 0:
             return 1.0
@@ -108,7 +131,7 @@ class PartitionMove:
 
 
 class ClusterOperations:
-    """The operators' part of `Admin`."""
+    """The base class of `Admin` for nodes and the placement of partitions."""
 
     _metadata: ClusterMetadata
 
@@ -123,12 +146,19 @@ class ClusterOperations:
         force: bool = False,
         validate_only: bool = False,
     ) -> int:
-        """Take a node out of service, or back; returns how many replicas it holds, wanted there or
-        not deleted yet.
+        """Take a node out of service, or return it to service.
 
-        `replacement_node_id`: with "draining", the node that takes over all it has; 0: whichever
-        suits best. `force`: although partitions may be without a majority, which is refused as
-        MAJORITY_AT_RISK otherwise.
+        Args:
+            node_id: The id of the node, as `describe_cluster` reports it.
+            condition: "active", "maintenance" or "draining".
+            replacement_node_id: With "draining", the node that takes over all its replicas. By
+                default the cluster chooses a node for each.
+            force: If True, proceed even if partitions could be left without a majority. By default
+                the request is refused with the reason MAJORITY_AT_RISK.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The number of replicas that are assigned to the node or not yet deleted from it.
         """
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}SetNodeCondition",
@@ -152,8 +182,20 @@ class ClusterOperations:
         force: bool = False,
         validate_only: bool = False,
     ) -> int:
-        """Let a node give away all replicas, and get none; returns how many it holds. It is empty
-        when asking again returns 0."""
+        """Start moving all replicas off a node, and give it no new ones.
+
+        Args:
+            node_id: The id of the node, as `describe_cluster` reports it.
+            replacement_node_id: The node that takes over all its replicas. By default the cluster
+                chooses a node for each.
+            force: If True, proceed even if partitions could be left without a majority. By default
+                the request is refused with the reason MAJORITY_AT_RISK.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The number of replicas that the node still holds. It is drained when a repeated call
+                returns 0.
+        """
         return await self.set_node_condition(
             node_id,
             NodeCondition.DRAINING,
@@ -165,19 +207,41 @@ class ClusterOperations:
     async def begin_maintenance(
         self, node_id: int, *, force: bool = False, validate_only: bool = False
     ) -> None:
-        """Let others lead what a node leads, because it is about to stop. Refused as
-        MAJORITY_AT_RISK when partitions, or the metadata, would have no majority without it."""
+        """Move leadership away from a node that is about to stop. It keeps its replicas.
+
+        Args:
+            node_id: The id of the node, as `describe_cluster` reports it.
+            force: If True, proceed even if a partition or the metadata would have no majority
+                without the node. By default the request is refused with the reason
+                MAJORITY_AT_RISK.
+            validate_only: If True, check the request but change nothing.
+        """
         await self.set_node_condition(
             node_id, NodeCondition.MAINTENANCE, force=force, validate_only=validate_only
         )
 
     async def return_to_service(self, node_id: int, *, validate_only: bool = False) -> None:
-        """End a maintenance, or a draining: what was given away does not come back by itself."""
+        """End a node's maintenance or draining. Replicas that it gave away do not move back.
+
+        Args:
+            node_id: The id of the node, as `describe_cluster` reports it.
+            validate_only: If True, check the request but change nothing.
+        """
         await self.set_node_condition(node_id, NodeCondition.ACTIVE, validate_only=validate_only)
 
     async def remove_node(self, node_id: int, *, validate_only: bool = False) -> None:
-        """Forget a node for good: its id never comes back. Refused as NODE_IN_USE while it holds
-        replicas, is a controller or still votes; no error when it was removed before."""
+        """Remove a node from the cluster permanently. Its id can never be used again.
+
+        Removing a node that has already been removed is not an error.
+
+        Args:
+            node_id: The id of the node, as `describe_cluster` reports it.
+            validate_only: If True, check the request but change nothing.
+
+        Raises:
+            ClientError: The reason is NODE_IN_USE while the node holds replicas, is a controller or
+                still votes on the metadata.
+        """
         await self._metadata.call_any(
             f"{ADMIN_SERVICE}RemoveNode",
             pb.RemoveNodeRequest(node_id=count("node_id", node_id), validate_only=validate_only),
@@ -188,9 +252,14 @@ class ClusterOperations:
     async def set_controllers(
         self, node_ids: Sequence[int], *, validate_only: bool = False
     ) -> None:
-        """Let these nodes, 1 to 7 (best 1, 3 or 5), vote on the metadata, and no others.
+        """Choose the nodes that vote on the cluster's metadata.
 
-        They begin and end to vote soon after: `metadata_voter_node_ids` of `describe_cluster`.
+        The change takes effect shortly afterwards. `ClusterDescription.metadata_voter_node_ids`
+        shows the current voters.
+
+        Args:
+            node_ids: The ids of 1 to 7 nodes. Prefer 1, 3 or 5.
+            validate_only: If True, check the request but change nothing.
         """
         await self._metadata.call_any(
             f"{ADMIN_SERVICE}SetControllers",
@@ -202,9 +271,17 @@ class ClusterOperations:
         )
 
     async def raise_cluster_version(self, version: int = 0, *, validate_only: bool = False) -> int:
-        """Let the cluster use what a newer release brought, once all nodes run it; the version.
+        """Enable the features of a newer release, once all nodes run it.
 
-        There is no way back to the release before. To repeat it changes nothing.
+        Afterwards the nodes cannot return to the previous release. Repeating the call changes
+        nothing.
+
+        Args:
+            version: The new cluster version. The default, 0, is the newest that all nodes support.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The cluster version after the change.
         """
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}RaiseClusterVersion",
@@ -225,9 +302,15 @@ class ClusterOperations:
         force: bool = False,
         validate_only: bool = False,
     ) -> None:
-        """Let partitions, 1 to 1,000, live on other nodes: all of them, or none.
+        """Start moving partitions to other nodes. Either all moves are accepted, or none.
 
-        `force`: although no majority lives, as far as is known: after a forced recovery.
+        `list_moves` reports their progress.
+
+        Args:
+            assignments: The new nodes of 1 to 1,000 partitions.
+            force: If True, proceed even if a partition has no known live majority, as after a
+                forced recovery.
+            validate_only: If True, check the request but change nothing.
         """
         wanted = several("assignments", assignments, "a list of PartitionAssignment")
         for each in wanted:
@@ -254,7 +337,19 @@ class ClusterOperations:
     async def set_replication_factor(
         self, topic: str, replication_factor: int, *, validate_only: bool = False
     ) -> list[PartitionAssignment]:
-        """Give each partition of a topic so many replicas, 1 to 7; returns where they shall live."""
+        """Change the number of replicas of every partition of a topic.
+
+        Args:
+            topic: The name of the topic.
+            replication_factor: The number of replicas per partition, 1 to 7.
+            validate_only: If True, check the request but change nothing.
+
+        Returns:
+            The new nodes of each partition. The replicas are copied in the background.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+        """
         check_text(topic=topic)
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}SetReplicationFactor",
@@ -274,8 +369,16 @@ class ClusterOperations:
     async def rebalance(
         self, *, moves_max: int = 0, validate_only: bool = False
     ) -> list[PartitionAssignment]:
-        """Move replicas, of at most `moves_max` partitions (1 to 1,000; 0: 100), so that all nodes
-        hold equally many. Returns what is moved, or would be; empty: the spread is even."""
+        """Start moving replicas so that all nodes hold about the same number.
+
+        Args:
+            moves_max: The most partitions to move, 1 to 1,000. The default, 0, means 100.
+            validate_only: If True, return the plan but move nothing.
+
+        Returns:
+            The new nodes of each partition that moves. The list is empty if the cluster is
+                balanced.
+        """
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}Rebalance",
             pb.RebalanceRequest(
@@ -290,10 +393,14 @@ class ClusterOperations:
         ]
 
     async def list_moves(self, *, progress: bool = True) -> list[PartitionMove]:
-        """Partitions that are on their way, by topic and partition.
+        """List the partitions that are being moved.
 
-        How far they are only their leaders know; they are asked unless `progress` is False, and
-        where one does not answer `progress_known` is False.
+        Args:
+            progress: If True (the default), also ask each partition's leader how far the move is.
+                If a leader does not answer, `progress_known` is False.
+
+        Returns:
+            The moves, sorted by topic and partition.
         """
         answer = await self._metadata.call_any(
             f"{ADMIN_SERVICE}ListMoves",
@@ -317,7 +424,7 @@ class ClusterOperations:
         return [moves[key] for key in sorted(moves)]
 
     async def _moves_of(self, address: str) -> list[PartitionMove]:
-        """As the node there knows them; none when it does not answer."""
+        """Return the moves that one node knows, or none if it does not answer."""
         try:
             answer = await self._metadata.connections.to(address).unary(
                 f"{ADMIN_SERVICE}ListMoves",
@@ -335,7 +442,7 @@ def _move(move: pb.PartitionMove) -> PartitionMove:
 
 
 async def live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
-    """Their ids by address; any user may ask. Raises ClientError."""
+    """Return the ids of the live nodes by address. Any user may ask. Raises ClientError."""
     cluster = await metadata.call_any(
         f"{LOG_SERVICE}GetMetadata", GetMetadataRequest(), GetMetadataResponse, idempotent=True
     )

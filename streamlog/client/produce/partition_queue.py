@@ -45,7 +45,15 @@ IDENTITY_RESETS_MAX: Final = 3
 
 
 class RecordMetadata(NamedTuple):
-    """Where a record was stored. `offset` is -1 when a duplicate's place is not known any more."""
+    """Where a produced record was stored.
+
+    Attributes:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        offset: The record's offset. It is -1 if the record was a duplicate and the leader no longer
+            knows the offset of the original.
+        timestamp_ms: The record's timestamp, in Unix milliseconds.
+    """
 
     topic: str
     partition: int

@@ -1,18 +1,11 @@
-"""The producer: records in, batches out, acknowledged when a majority has them on disk.
+"""The producer, which batches records and sends them to the leaders of their partitions.
 
-    async with Producer("127.0.0.1:9092") as producer:
-        place = await producer.send("events", b"value", key=b"key")   # waits for the ack
-        await producer.send_many("events", values)                    # waits for room only
-        await producer.flush()                                        # everything acked
+`topic_writer` is the hot path that adds a record to a batch. `accumulator` limits memory and
+applies the linger time. `sender` routes and retries batches. `partition_queue` keeps their order
+and sequence numbers.
 
-Idempotent by default: a record is stored once and in order per partition, whatever is retried.
-What the application must know is in the errors: `indefinite` says that a record that failed may
-have been stored all the same.
-
-Invariant: what `flush` returned for without raising is acknowledged.
-
-Neighbours: `topic_writer` (the hot path), `accumulator` (memory, linger), `sender` (routing,
-retries), `partition_queue` (order and sequences).
+Invariant: if `flush` returns without raising, every earlier record was acknowledged or had its
+error reported to its callback.
 """
 
 from __future__ import annotations
@@ -75,49 +68,76 @@ from streamlog.client.transport import Environment
 from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
 
 IN_FLIGHT_MAX: Final = 5
-"""Batches of a partition that a leader remembers of a producer."""
+"""The number of batches that a leader remembers per producer and partition."""
 CLOSE_AFTER_ERROR_MS: Final = 5_000
 SINGLE_RECORDS: Final = 8
-"""Sent one by one after the compiled codec took nothing of a run."""
+"""The number of records sent one by one after the compiled codec has declined a whole run."""
 
 Serializer = Callable[[Any], bytes]
 
 
 class Producer:
-    """Sends records to topics; an asynchronous context manager.
+    """Sends records to topics in batches.
+
+    A record is acknowledged when a majority of its partition's replicas have it on disk. By default
+    the producer is idempotent: retries neither duplicate nor reorder the records of a partition. If
+    an error has `indefinite` set, the record may have been stored anyway.
+
+    Use the producer as an asynchronous context manager, so that buffered records are sent at the
+    end. It belongs to the event loop that first uses it. For threads and scripts, use
+    `streamlog.client.sync.Producer`.
 
     Args:
-        bootstrap: "host:port,host:port" of some nodes; the others are found through them.
-        linger_ms: How long a batch waits for more records, 0 to 60,000; 0: until the event
-            loop comes round.
-        batch_bytes: Uncompressed bytes at which a batch is full, 1 to 64 MiB; a topic's
-            max.batch.bytes (less 138 for the batch's header), where that is less.
-        compression: "zstd" or "none".
-        level: Of zstd, 1 to 19.
-        max_in_flight: Unacknowledged batches of a partition, 1 to 5.
-        delivery_timeout_ms: From the opening of a batch to its acknowledgement.
-        request_timeout_ms: A leader that owes an answer this long is given up.
-        retry_backoff_ms: First wait before a batch is sent again; doubles up to 1 s.
-        buffer_bytes: Uncompressed bytes of unacknowledged records.
-        max_block_ms: How long `send` and `send_many` wait while the buffer is full before they
-            raise BufferFull; 0: at once. Default: as long as it takes.
-        idempotence: Store each record once. Without it retries may store it twice.
-        partitioner: Hash of a serialized key; default CRC-32, as every client has it.
-        key_serializer, value_serializer: Make bytes of keys and values; null keys and values are
-            not handed to them. What they raise, the call that was given the record raises.
-        compressor: Instead of `compression`: a `batch_builder.Compressor`, on a thread perhaps.
-        client_id: For the nodes' logs.
-        policy: How long the cluster is asked for topics: a record whose topic is not known yet
-            fails after its `total_timeout_ms`, or `delivery_timeout_ms` if that is less.
-        security: TLS and login; default: what STREAMLOG_CA_FILE and the like say.
-        environment: Transport, clock and randomness; default: the real ones.
+        bootstrap: The addresses of one or more nodes, as "host:port,host:port" or as a list. The
+            client discovers the other nodes through them.
+        linger_ms: How long a batch waits for more records, 0 to 60,000 ms (default 5). With 0, it
+            waits for one turn of the event loop.
+        batch_bytes: The uncompressed size at which a batch is full, 1 byte to 64 MiB (default 256
+            KiB). The topic's `max.batch.bytes`, less 138 bytes for the header, also limits it.
+        compression: "zstd" (the default) or "none".
+        level: The zstd compression level, 1 (the default) to 19.
+        max_in_flight: The most unacknowledged batches per partition, 1 to 5 (the default).
+        delivery_timeout_ms: The time from the start of a batch until it must be acknowledged,
+            including retries, 1 ms to one day (default 120,000).
+        request_timeout_ms: How long to wait for a leader's answer before retrying, 1 ms to one day
+            (default 10,000).
+        retry_backoff_ms: The pause before the first retry of a batch, 1 to 60,000 ms (default 20).
+            It doubles with each retry, up to 1 s.
+        buffer_bytes: The limit on the uncompressed size of all unacknowledged records, 32 KiB to 1
+            TiB (default 64 MiB).
+        max_block_ms: How long a call waits for room in a full buffer before it raises BufferFull, 0
+            ms to one day. By default it waits as long as necessary.
+        idempotence: If False, a retry may store a record twice. The default is True.
+        key_serializer: A function that converts a key to bytes. It is not called for None. Its
+            exceptions propagate from the call that sent the record.
+        value_serializer: The same for values.
+        partitioner: A function that hashes a serialized key to an integer. The partition is the
+            hash modulo the number of partitions. The default is CRC-32.
+        compressor: A custom compressor that overrides `compression`. It is an object with a
+            `compress` method, and an `offloads` attribute that says whether to run it in a thread.
+        client_id: A name for this client in the nodes' logs.
+        policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
+        security: The TLS and login settings. By default they are read from environment variables
+            such as `STREAMLOG_CA_FILE`.
+        environment: A replacement for the network, the clock and the random numbers, for tests and
+            simulations. Applications leave it out.
 
-    It belongs to the event loop of its first use; see `streamlog.client.sync` for threads and
-    scripts. Raises ValueError when an argument is out of its range.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An argument is out of range.
+
+    Example:
+        ```python
+        from streamlog.client import Producer
+
+        async with Producer("127.0.0.1:9092") as producer:
+            stored = await producer.send("orders", b"2 x tea", key=b"alice")
+            print(stored.partition, stored.offset)
+        ```
     """
 
     _loop: asyncio.AbstractEventLoop | None = None
-    """Where it was started."""
+    """The event loop in which the producer was started."""
 
     def __init__(
         self,
@@ -213,7 +233,7 @@ class Producer:
         self._broken: ClientError | None = None
 
     async def start(self) -> None:
-        """Begin; entering the context does it, and the first record. Sends nothing yet."""
+        """Start the background tasks. Entering the context or sending a record also does this."""
         self._start()
 
     def _start(self) -> None:
@@ -225,13 +245,16 @@ class Producer:
             self._sender.start()
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
-        """Send what is left, wait for the acknowledgements, and end.
+        """Send the buffered records, wait for their acknowledgements, and disconnect.
+
+        Closing a closed producer does nothing.
 
         Args:
-            timeout_ms: What is not acknowledged by then fails as closed; default: the
-                delivery timeout decides.
+            timeout_ms: How long to wait, as milliseconds or a timedelta. Records that are still
+                unacknowledged then fail. By default only `delivery_timeout_ms` limits the wait.
 
-        Raises RecordsLost when records failed that no callback was told about.
+        Raises:
+            RecordsLost: Records without an `on_delivery` callback have failed.
         """
         timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)
@@ -267,7 +290,7 @@ class Producer:
             error.add_note(str(lost))
 
     def __del__(self) -> None:
-        """Nobody can close it any more: say so, as asyncio says of errors that nobody saw."""
+        """Report unacknowledged records to the event loop if the producer was never closed."""
         if self._loop is None or self._closed:
             return
         lost = self.unacknowledged_records + self._sender.losses.records
@@ -292,23 +315,48 @@ class Producer:
         record_id: bytes | str | None = None,
         expires_at_ms: int | datetime | None = None,
     ) -> RecordMetadata:
-        """Send a record and wait until it is acknowledged.
+        """Send a record, and wait until it is acknowledged.
+
+        Each call waits for a round trip, so use `send_many` or `send_nowait` for throughput.
+        Interrupting the wait does not withdraw the record.
 
         Args:
-            topic: Its name.
-            value: Bytes, or what the `value_serializer` takes; None is a tombstone.
-            key: Bytes, or what the `key_serializer` takes: records of one key go to one partition.
-                None: batches are spread over the partitions.
-            headers: Names and values (bytes or None), at most 255: pairs, or a dict.
-            timestamp_ms: Unix milliseconds, or a datetime with a time zone; default: now.
-            partition: Instead of the key's.
-            record_id: 1 to 64 bytes. If the partition has stored this id within the topic's
-                deduplication.window.ms, that offset is returned and nothing is stored. Chooses the
-                partition when there is no key. Not together with `timestamp_ms`.
-            expires_at_ms: From then on queues do not deliver it; given as `timestamp_ms` is.
+            topic: The name of the topic.
+            value: The value, as bytes or as an object for the `value_serializer`. None is a
+                tombstone.
+            key: The key, as bytes or as an object for the `key_serializer`. Records with the same
+                key go to the same partition. Records without a key are spread over the partitions,
+                batch by batch.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs. Each value is bytes or
+                None.
+            timestamp_ms: The record's timestamp, as Unix milliseconds or a datetime with a time
+                zone. The default is the current time.
+            partition: The partition to use. By default the key chooses it.
+            record_id: An id of 1 to 64 bytes for deduplication. If the partition has stored this id
+                within the topic's `deduplication.window.ms`, nothing is stored and the earlier
+                offset is reported. The id chooses the partition if there is no key. It cannot be
+                combined with `timestamp_ms`.
+            expires_at_ms: The time from which queues no longer deliver the record, as Unix
+                milliseconds or a datetime with a time zone. By default the record does not expire.
 
-        Cancelling the wait does not take the record back. Raises ClientError; BufferFull when
-        there was no room within `max_block_ms`.
+        Returns:
+            The partition, offset and timestamp of the stored record.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            RecordRejected: The record is too large or otherwise invalid.
+            BufferFull: The buffer had no room within `max_block_ms`.
+            DeliveryTimedOut: The record was not acknowledged within `delivery_timeout_ms`.
+            ClientError: The record failed for another reason. A topic's metadata must arrive within
+                the policy's `total_timeout_ms`, or within `delivery_timeout_ms` if that is less.
+            TypeError: The key, the value or a header is not bytes.
+            ValueError: The partition does not exist, or another argument is out of range.
+
+        Example:
+            ```python
+            stored = await producer.send("orders", b"2 x tea", headers={"source": b"web"})
+            print(stored.offset)
+            ```
         """
         if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
             check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
@@ -349,15 +397,45 @@ class Producer:
         expires_at_ms: int | datetime | None = None,
         on_delivery: Delivery | None = None,
     ) -> None:
-        """Put a record into its batch without waiting.
+        """Add a record to its batch, and return without waiting.
 
-        `topic`, `value`, `key`, `headers`, `timestamp_ms`, `partition`, `record_id` and
-        `expires_at_ms` are as at `send`;
-        `on_delivery` is called once, with the place of the record or with its error. The first records of a topic
-        wait until its partitions are known; if they do not become known, or the record's is not
-        among them, `on_delivery` is told, or without one `flush` and `close`.
+        The first records for a topic are held until its metadata has arrived. If the topic or the
+        partition turns out not to exist, that is reported like any other failed delivery.
 
-        Raises BufferFull, a NotReady: nothing was taken; `await producer.room()` and send again.
+        Args:
+            topic: The name of the topic.
+            value: The value, as bytes or as an object for the `value_serializer`. None is a
+                tombstone.
+            key: The key, as bytes or as an object for the `key_serializer`. Records with the same
+                key go to the same partition. Records without a key are spread over the partitions,
+                batch by batch.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs. Each value is bytes or
+                None.
+            timestamp_ms: The record's timestamp, as Unix milliseconds or a datetime with a time
+                zone. The default is the current time.
+            partition: The partition to use. By default the key chooses it.
+            record_id: An id of 1 to 64 bytes for deduplication. If the partition has stored this id
+                within the topic's `deduplication.window.ms`, nothing is stored and the earlier
+                offset is reported. The id chooses the partition if there is no key. It cannot be
+                combined with `timestamp_ms`.
+            expires_at_ms: The time from which queues no longer deliver the record, as Unix
+                milliseconds or a datetime with a time zone. By default the record does not expire.
+            on_delivery: A function that is called once, with `(metadata, None)` if the record was
+                stored or with `(None, error)` if it failed. Without it, `flush` or `close` reports
+                a failure.
+
+        Raises:
+            BufferFull: The record was not accepted. Await `room`, and send it again.
+            RecordRejected: The record is larger than any batch may be.
+            TypeError: The key, the value or a header is not bytes.
+            ValueError: An argument is out of range.
+
+        Example:
+            ```python
+            for number in range(100):
+                producer.send_nowait("orders", b"order %d" % number)
+            await producer.flush()
+            ```
         """
         if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
             check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
@@ -388,22 +466,38 @@ class Producer:
     async def send_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable]
     ) -> int:
-        """Send many `records` to a `topic`; returns their number once all are buffered, not
-        acknowledged.
+        """Add many records to the buffer, waiting whenever it is full.
 
-        Each is a value, or a tuple (key, value), (key, value, timestamp_ms) or (key, value,
-        timestamp_ms, headers); each part as `send` takes it. Waits while the buffer is full.
-        Failures show in `flush` and `close`; a record that can not be sent as it is ends the call
-        with an error that says which it was: those before it were taken.
+        The call does not wait for acknowledgements. `flush` and `close` do, and they report failed
+        deliveries. An invalid record ends the call with an error that gives its index. The records
+        before it have been accepted.
 
-        Raises TopicUnknown, ConnectionLost; BufferFull as `send`.
+        Args:
+            topic: The name of the topic.
+            records: An iterable or an asynchronous iterator. Each element is a value, or a tuple
+                `(key, value)`, `(key, value, timestamp_ms)` or `(key, value, timestamp_ms,
+                headers)`. The parts are as in `send`.
+
+        Returns:
+            The number of records that were buffered.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ConnectionLost: No node answered the request for the topic's metadata.
+            BufferFull: The buffer had no room within `max_block_ms`.
+
+        Example:
+            ```python
+            await producer.send_many("orders", [(b"alice", b"tea"), (b"bob", b"coffee")])
+            await producer.flush()
+            ```
         """
         return await self._send_many(topic, records, 0)
 
     async def _send_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
     ) -> int:
-        """After `count` others of the same call."""
+        """Send records, numbering them after the `count` that the same call has already sent."""
         is_one = isinstance(records, str | BYTES_LIKE) and not self._serializes
         if is_one or not isinstance(records, Iterable | AsyncIterable):
             raise TypeError(f"records are {type(records).__name__}; give a list, or use send")
@@ -411,8 +505,10 @@ class Producer:
         send = writer.send_nowait
 
         def between_runs(writer: TopicWriter, records: Sequence[Sendable]) -> Iterator[Sendable]:
-            """Sends runs, and yields the records that end them: one that the compiled codec
-            declines, or the last before the event loop gets its turn."""
+            """Send runs of records through the compiled codec, and yield the records between them.
+
+            A run ends at a record that the codec declines, or when the event loop is due a turn.
+            """
             nonlocal count
             index = 0
             while index < len(records):
@@ -484,7 +580,7 @@ class Producer:
                     await self.room()
 
     def _parts(self, record: Sendable) -> RecordParts:
-        """Key and value serialized."""
+        """Split a record into its parts, and serialize its key and value."""
         parts = parts_of(record, lists=not self._serializes)
         if not self._serializes:
             return parts
@@ -507,17 +603,32 @@ class Producer:
         headers: Headers | None = None,
         expected_end_offset: int | None = None,
     ) -> RecordMetadata:
-        """Store records together or not at all, as one batch; returns the first one's place.
+        """Store records atomically in one partition, and wait for the acknowledgement.
 
         Args:
-            topic: Topic.
-            partition: Partition number.
-            records: 1 to 16,384, as `send_many` takes them.
-            headers: Of every record, before its own.
-            expected_end_offset: Store only if the offset after the partition's last data record
-                is this; else ConditionFailed with metadata `end_offset`.
+            topic: The name of the topic.
+            partition: The number of the partition.
+            records: 1 to 16,384 records, in the forms that `send_many` takes.
+            headers: Headers that every record gets, before its own.
+            expected_end_offset: If given, store the records only if this is the offset after the
+                partition's last data record. Use it for optimistic concurrency control.
 
-        Raises ClientError.
+        Returns:
+            The partition, offset and timestamp of the first record.
+
+        Raises:
+            ConditionFailed: The partition ends elsewhere. `metadata["end_offset"]` says where.
+            RecordRejected: The records do not fit into one batch.
+            ClientError: The batch failed for one of the reasons listed at `send`.
+            ValueError: The partition does not exist, or the number of records is out of range.
+
+        Example:
+            ```python
+            first = await producer.append_batch("orders", 0, [b"opened", b"paid"])
+            await producer.append_batch(
+                "orders", 0, [b"shipped"], expected_end_offset=first.offset + 2
+            )
+            ```
         """
         records = several("records", records)
         if not 1 <= len(records) <= RECORDS_MAX:
@@ -553,22 +664,33 @@ class Producer:
     # Waiting ---------------------------------------------------------------------------------
 
     async def writer(self, topic: str) -> TopicWriter:
-        """The writer of a `topic`, for many `send_nowait`; loads its metadata.
+        """Load a topic's metadata, and return a writer that is bound to the topic.
 
-        Raises TopicUnknown, ConnectionLost.
+        The writer's `send_nowait(value, key)` is the cheapest way to send single records. It takes
+        bytes and does not apply the serializers.
+
+        Args:
+            topic: The name of the topic.
+
+        Returns:
+            The topic's writer. It shares this producer's buffer.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ConnectionLost: No node answered.
         """
         self._check_open()
         return self._known(topic) or await self._unloaded_topic(topic).loaded()
 
     def _known(self, topic: str) -> TopicWriter | None:
-        """The writer of a topic whose partitions are known."""
+        """Return the writer of a topic, or None if its metadata is not loaded."""
         try:
             return self._writers.get(topic)
         except TypeError:  # a list, say: where unknown topics wait it is named
             return None
 
     async def _writer_in_time(self, topic: str) -> TopicWriter | UnloadedTopic:
-        """The topic's writer; after `max_block_ms` where its records wait instead."""
+        """Return the topic's writer, or its holding area if `max_block_ms` passes first."""
         if self._max_block_ms is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._max_block_ms / 1_000):
@@ -577,44 +699,49 @@ class Producer:
         return await self.writer(topic)
 
     def _unloaded_topic(self, topic: str) -> UnloadedTopic:
-        """Where records of a topic wait that is not known yet."""
+        """Return the holding area for records of a topic whose metadata is not loaded."""
         self._start()
         return self._topics.unloaded(topic)
 
     async def room(self) -> None:
-        """Wait until `send_nowait` can take a record; lets the event loop run in any case."""
+        """Wait until `send_nowait` can accept a record. This always yields to the event loop."""
         self._check_open()
         await asyncio.sleep(0)
         await self._accumulator.room()
 
     def refresh_soon(self) -> None:
-        """Topics may have changed: ask for them again, in the background."""
+        """Refresh the topics' metadata in the background, for example to find new partitions."""
         self._metadata.request_refresh()
 
     @property
     def sent_bytes(self) -> int:
-        """Bytes of batches sent so far, compressed; those that were sent again count again."""
+        """The compressed size of all batches sent so far. A retried batch counts again."""
         return self._sender.sent_bytes
 
     @property
     def unacknowledged_records(self) -> int:
-        """Records that were taken and neither acknowledged nor given up; costs a little for each
-        batch."""
+        """The number of accepted records that have neither been acknowledged nor failed.
+
+        Computing it takes time in proportion to the number of pending batches.
+        """
         batches = self._accumulator.unresolved()
         in_batches = sum(batch.count for batch in batches)
         return in_batches + self._topics.waiting_records
 
     @property
     def last_error(self) -> ClientError | None:
-        """Why records wait, when the cluster does not take them now: it is tried again, until they
-        are stored or `delivery_timeout_ms` is over. None: nothing is known to stand in the way."""
+        """The error that currently delays buffered records, or None if none is known.
+
+        The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
+        """
         errors = (batch.last_error for batch in self._accumulator.unresolved())
         return next((error for error in errors if error is not None), None)
 
     async def flush(self) -> None:
-        """Send everything now and wait until what was sent before is acknowledged.
+        """Send all buffered records now, and wait until each is acknowledged or has failed.
 
-        Raises RecordsLost when records failed that no callback was told about.
+        Raises:
+            RecordsLost: Records without an `on_delivery` callback have failed since the last flush.
         """
         self._check_open()
         await self._acknowledged()
@@ -679,7 +806,7 @@ class Producer:
         )
 
     def _on_metadata(self) -> None:
-        """Topics may have got more partitions, or be other ones of the same name."""
+        """Adapt to topics that have gained partitions or have been recreated."""
         for queue in self._topics.on_metadata():
             self._sender.abandon(queue)
 

@@ -1,4 +1,4 @@
-"""Administration of queues."""
+"""The methods of `Admin` that create, change and describe queues."""
 
 from __future__ import annotations
 
@@ -71,15 +71,22 @@ class QueueDescription:
     """Describes a queue and counts its messages.
 
     Attributes:
+        name: The name of the queue.
+        bindings: The topics that the queue reads, with their filters.
         settings: The settings that differ from their defaults.
+        labels: The application's own labels.
+        created_at_ms: The time of the queue's creation, in Unix milliseconds.
         ready: Messages that wait for a worker, or for an earlier message with their key.
         leased: Messages that a worker has.
         delayed: Messages that wait for their retry.
         dead: Messages that are on their way to the dead-letter topic. `list_dead_letters` returns
             those that have arrived there.
         unread: Records that wait in the topics because the queue has not read them yet.
+        oldest_age_ms: The age of the oldest unacknowledged message, by its timestamp.
+        waiting_receivers: The number of receive calls that are waiting for messages.
         paused: Why the queue is paused, or "" if it is not.
         problems: What the queue cannot do at the moment, and why.
+        totals: The counters since the queue was created.
         coordinator: The id of the node that runs the queue.
         owner: The user whose permissions the queue needs for its own work, or "".
         backlog: The sum of `ready`, `leased`, `delayed` and `unread`.
@@ -110,7 +117,7 @@ class QueueDescription:
 
 
 class QueueOperations:
-    """The part of `Admin` that is about queues."""
+    """The base class of `Admin` for queues."""
 
     _metadata: ClusterMetadata
 
@@ -126,23 +133,38 @@ class QueueOperations:
         create_topic: bool = False,
         partitions: int = 0,
     ) -> bool:
-        """Create a queue. Return False if it exists already with the same definition.
+        """Create a queue, unless it already exists with the same definition.
 
         Without `topic` and `bindings`, the queue reads the topic of its own name, which is created
         if it is missing.
 
         Args:
-            name: 1 to 200 characters of [a-zA-Z0-9._-].
-            topic: A topic whose records are all messages of the queue.
-            bindings: Further topics, or parts of them.
-            settings: Values by name. Durations may be timedeltas. Unless "dead.letter.topic" is set
-                ("" for none), the topic NAME.dlq is created for it and keeps its records forever.
+            name: The name of the queue, 1 to 200 characters from [a-zA-Z0-9._-].
+            topic: A topic whose records all become messages of the queue.
+            bindings: Further topics, or filtered parts of them.
+            settings: Queue settings by name. Durations may be timedeltas. Unless
+                "dead.letter.topic" is set ("" for none), the topic NAME.dlq is created for dead
+                letters and keeps them forever.
             labels: Names and values for the application's own use.
-            from_end: Leave out the records that the topics already have.
-            create_topic: Create the topics of `topic` and `bindings` that are missing.
-            partitions: How many partitions a created topic gets. 0 is the cluster's default.
+            from_end: If True, leave out the records that the topics already have.
+            create_topic: If True, create the topics of `topic` and `bindings` that are missing.
+            partitions: The number of partitions of a created topic. The default, 0, uses the
+                cluster's default.
 
-        Raises QueueExists if the queue has another definition, and TopicUnknown.
+        Returns:
+            True if the queue was created, or False if it already existed.
+
+        Raises:
+            QueueExists: A queue with this name has a different definition.
+            TopicUnknown: A topic does not exist, and `create_topic` is False.
+            ValueError: `partitions` is given although no topic may be created.
+
+        Example:
+            ```python
+            from datetime import timedelta
+
+            await admin.create_queue("thumbnails", settings={"lease.ms": timedelta(minutes=2)})
+            ```
         """
         check_text(name=name)
         partitions = arguments.count("partitions", partitions)
@@ -223,17 +245,21 @@ class QueueOperations:
         from_end: bool = False,
         take_ownership: bool = False,
     ) -> None:
-        """Change a queue while its workers go on.
+        """Change a queue without interrupting its workers.
 
         Args:
-            name: Of the queue.
-            settings: To set.
-            reset: Settings that get their defaults.
-            bindings: If there are any, they replace all. Messages of a topic that is left out are dropped.
-            labels: To set.
-            remove_labels: Their names.
-            from_end: Leave out the records that newly bound topics have already.
-            take_ownership: Make the caller the owner, whose permissions the queue works with.
+            name: The name of the queue.
+            settings: The settings to change, by name. Durations may be timedeltas.
+            reset: The names of settings to reset to their defaults.
+            bindings: If any are given, they replace all existing bindings. The messages of a topic
+                that is left out are dropped.
+            labels: The labels to add or change.
+            remove_labels: The names of labels to remove.
+            from_end: If True, leave out the records that newly bound topics already have.
+            take_ownership: If True, the caller becomes the owner, whose permissions the queue uses.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
         """
         check_text(name=name)
         request = pb.AlterQueueRequest(
@@ -247,17 +273,41 @@ class QueueOperations:
         await call_queues(self._metadata, request, pb.AlterQueueResponse)
 
     async def delete_queue(self, name: str) -> None:
-        """Its topics stay, that of its dead letters too. Raises QueueUnknown."""
+        """Delete a queue. Its topics remain, including the dead-letter topic.
+
+        Args:
+            name: The name of the queue.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+        """
         check_text(name=name)
         await call_queues(self._metadata, pb.DeleteQueueRequest(queue=name), pb.DeleteQueueResponse)
 
     async def purge_queue(self, name: str) -> None:
-        """Drop all messages that it has now; its topics keep them. Raises QueueUnknown."""
+        """Drop all current messages of a queue. Their records remain in the topics.
+
+        Args:
+            name: The name of the queue.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+        """
         check_text(name=name)
         await call_queues(self._metadata, pb.PurgeQueueRequest(queue=name), pb.PurgeQueueResponse)
 
     async def describe_queue(self, name: str) -> QueueDescription:
-        """With all that was stored before the call. Raises QueueUnknown."""
+        """Return a queue's definition and message counts.
+
+        Args:
+            name: The name of the queue.
+
+        Returns:
+            The description. Its counts include everything that was stored before the call.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+        """
         check_text(name=name)
         request = pb.DescribeQueueRequest(queue=name)
         return _described(
@@ -265,7 +315,14 @@ class QueueOperations:
         )
 
     async def list_queues(self, prefix: str = "") -> list[QueueDescription]:
-        """Those whose names have a `prefix`, without their filters, settings and labels."""
+        """List the queues.
+
+        Args:
+            prefix: List only queues whose names start with this text. By default all are listed.
+
+        Returns:
+            Their descriptions, without filters, settings and labels.
+        """
         check_text(prefix=prefix)
         request = pb.ListQueuesRequest(prefix=prefix)
         answer = await call_queues(self._metadata, request, pb.ListQueuesResponse)

@@ -1,4 +1,4 @@
-"""Which records of a topic come into a queue."""
+"""Bindings, which select the records of a topic that enter a queue."""
 
 from __future__ import annotations
 
@@ -15,8 +15,22 @@ _LISTS: Final = ("all_of", "any_of", "none_of")
 
 @dataclass(frozen=True, slots=True)
 class HeaderCondition:
-    """A header of this `name` `equals` a value, has a `prefix`, or is a number from `least` to `most`.
-    With none of them: it exists."""
+    """A test on one header of a record, for a `Binding` or a `DeadLetterFilter`.
+
+    Give `equals`, `prefix`, or a range with `least` and `most`. With none of them, the header only
+    has to exist.
+
+    Args:
+        name: The name of the header.
+        equals: The value that the header must have. Text is encoded as UTF-8.
+        prefix: The bytes or text that the value must start with.
+        least: The lowest number that the value may be, inclusive.
+        most: The highest number that the value may be, inclusive.
+
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: More than one kind of test is given.
+    """
 
     name: str
     _: KW_ONLY
@@ -41,8 +55,26 @@ class HeaderCondition:
 
 @dataclass(frozen=True, slots=True)
 class Binding:
-    """The records of a `topic` whose `key` matches a pattern such as "eu.*.paid" or "eu.#", and whose
-    headers meet `all_of`, `any_of` and `none_of` these conditions."""
+    """Selects the records of a topic that become messages of a queue.
+
+    A record must pass all the filters that are given. Without filters, every record passes.
+
+    Args:
+        topic: The name of the topic.
+        key: A pattern for keys that consist of words separated by dots, such as `eu.*.paid` or
+            `eu.#`. `*` matches one word, and `#` matches any number of words.
+        all_of: Header conditions that must all hold.
+        any_of: Header conditions of which at least one must hold.
+        none_of: Header conditions of which none may hold.
+
+    Example:
+        ```python
+        from streamlog.client import Binding, HeaderCondition
+
+        large = Binding("orders", key="eu.#", all_of=[HeaderCondition("amount", least=1_000)])
+        await admin.create_queue("large-eu-orders", bindings=[large])
+        ```
+    """
 
     topic: str
     _: KW_ONLY
@@ -61,7 +93,7 @@ class Binding:
 
 
 def to_message(binding: Binding) -> pb.Binding:
-    """Raises TypeError."""
+    """Convert a binding to its protobuf message. Raises TypeError for anything else."""
     if not isinstance(binding, Binding):
         raise TypeError(f"a binding is {binding!r}; give a Binding")
     message = pb.Binding(topic=binding.topic, filter={"key_pattern": binding.key})
@@ -80,7 +112,7 @@ def to_message(binding: Binding) -> pb.Binding:
 
 
 def from_message(message: pb.Binding) -> Binding:
-    """The reverse."""
+    """Convert a protobuf message to a binding."""
     lists = {name: [_condition(each) for each in getattr(message.filter, name)] for name in _LISTS}
     return Binding(message.topic, key=message.filter.key_pattern, **lists)
 

@@ -1,4 +1,4 @@
-"""A message that its queue gave up, and how some of them are chosen."""
+"""Dead letters, which are messages that a queue has given up on, and a filter for them."""
 
 from __future__ import annotations
 
@@ -19,10 +19,25 @@ from streamlog.v1.record_pb2 import Record
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """From `topic` to `headers` it is the message as workers saw it."""
+    """A message that a queue has given up on and copied to its dead-letter topic.
+
+    The fields from `topic` to `headers` describe the original message, as workers saw it.
+
+    Attributes:
+        id: The position in the dead-letter topic, as "PARTITION/OFFSET".
+        topic: The topic that stores the message.
+        partition: The partition that stores the message.
+        offset: The message's offset in that partition.
+        timestamp_ms: The message's timestamp, in Unix milliseconds.
+        key: The key, or None.
+        value: The value, or None.
+        headers: The headers, as (name, value) pairs.
+        attempts: The number of deliveries that the message had.
+        error: The error that was recorded for it.
+        died_at_ms: The time at which it became a dead letter, in Unix milliseconds.
+    """
 
     id: str
-    """PARTITION/OFFSET in the dead-letter topic."""
     topic: str
     partition: int
     offset: int
@@ -36,7 +51,7 @@ class DeadLetter:
 
 
 def letter_of(record: ConsumerRecord, queue: str) -> DeadLetter | None:
-    """None: it is no dead letter of this queue."""
+    """Convert a record to a dead letter, or return None if it is not one of this queue."""
     if (origin := origin_of(record.headers, queue)) is None:
         return None
     return DeadLetter(
@@ -49,14 +64,31 @@ def letter_of(record: ConsumerRecord, queue: str) -> DeadLetter | None:
 
 
 class DeadLetterFilter:
-    """Passes the dead letters that meet all that is given. Raises TypeError, ValueError.
+    """Selects the dead letters that meet all the given conditions.
 
     Args:
-        ids: As `DeadLetter.id`; an empty list passes none.
-        topic: That they came from.
-        error: A part of their error.
-        since, until: When they died: Unix milliseconds, or a datetime with a time zone.
-        key, all_of, any_of, none_of: As of `Binding`.
+        ids: The values of `DeadLetter.id` to select. An empty list selects nothing.
+        topic: The topic that the messages came from.
+        error: A text that the error must contain.
+        since: The earliest `died_at_ms`, as Unix milliseconds or a datetime with a time zone.
+        until: The exclusive upper bound for `died_at_ms`, in the same forms.
+        key: A pattern for the key, as in `Binding`.
+        all_of: Header conditions that must all hold.
+        any_of: Header conditions of which at least one must hold.
+        none_of: Header conditions of which none may hold.
+
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An id, a time or the key pattern is invalid.
+
+    Example:
+        ```python
+        from streamlog.client import DeadLetterFilter
+
+        timeouts = DeadLetterFilter(error="TimeoutError")
+        for letter in await admin.list_dead_letters("emails", where=timeouts):
+            print(letter.id, letter.error)
+        ```
     """
 
     def __init__(
@@ -85,14 +117,25 @@ class DeadLetterFilter:
             raise ValueError(refusal.message) from None
 
     def span(self, partition: int) -> range:
-        """The offsets of a `partition` of the dead-letter topic outside of which none passes."""
+        """Return the offsets that a scan for this filter has to cover.
+
+        Args:
+            partition: The number of a partition of the dead-letter topic.
+
+        Returns:
+            A range outside of which no dead letter of that partition passes.
+        """
         if self._places is None:
             return range(OFFSET_MAX)
         offsets = [offset for number, offset in self._places if number == partition]
         return range(min(offsets, default=0), max(offsets, default=-1) + 1)
 
     def passes(self, letter: DeadLetter) -> bool:
-        """Whether the `letter` is one of those."""
+        """Return whether a dead letter meets all the conditions.
+
+        Args:
+            letter: The dead letter to test.
+        """
         headers = [{"name": name, "value": value} for name, value in letter.headers]
         return (
             (self._places is None or _place(letter.id) in self._places)

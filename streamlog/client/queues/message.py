@@ -56,10 +56,38 @@ class MessageSource(Protocol[Result]):
 
 @dataclass(slots=True, eq=False)
 class Message(Generic[Result]):
-    """A record that a queue has leased to this worker.
+    """A message that a queue has leased to this worker.
 
-    Its methods are awaited if its `queue` is an asyncio one, and block otherwise. Each returns
-    False if the lease had already ended, so that another worker may get the message.
+    Await its methods if it came from an asyncio `Queue`. If it came from a blocking one, they
+    block.
+
+    Attributes:
+        topic: The topic that stores the message.
+        partition: The partition that stores the message.
+        offset: The message's offset in that partition.
+        timestamp_ms: The message's timestamp, in Unix milliseconds.
+        key: The key, or None.
+        value: The value, or None.
+        headers: The headers, as (name, value) pairs.
+        deliveries: The number of times that the message was delivered, including this time.
+        receipt: The opaque token that identifies this delivery to the cluster.
+        lease_ms: The length of the current lease, in milliseconds.
+        leased_at_s: The earliest time at which the lease can have begun or been extended, in
+            seconds on the event loop's clock.
+        queue: The `Queue` object that received the message.
+        is_settled: Whether this worker has settled the message.
+        is_last_delivery: Whether the message becomes a dead letter if this delivery fails.
+        is_lease_watched: For the client's own use. It is False once a settlement was sent or the
+            loss of the lease was logged.
+
+    Example:
+        ```python
+        for message in await queue.receive(timeout_ms=1_000):
+            if message.value:
+                await message.ack()
+            else:
+                await message.reject("the message is empty")
+        ```
     """
 
     topic: str
@@ -70,17 +98,13 @@ class Message(Generic[Result]):
     value: bytes | None
     headers: Headers
     deliveries: int
-    """How often the message was delivered, including this time."""
     receipt: bytes = field(repr=False)
     lease_ms: int = field(repr=False)
     leased_at_s: float = field(repr=False)
-    """The earliest time at which the lease began or was extended, by the event loop's clock."""
     queue: MessageSource[Result] = field(repr=False)
     is_settled: bool = field(default=False, repr=False)
     is_last_delivery: bool = field(default=False, repr=False)
-    """Whether the message becomes a dead letter if this delivery fails."""
     is_lease_watched: bool = field(default=True, repr=False)
-    """False once a settlement was sent or the loss of the lease was logged."""
 
     @property
     def id(self) -> str:
@@ -95,23 +119,55 @@ class Message(Generic[Result]):
         return position_id(self.topic, self.partition, self.offset)
 
     def ack(self) -> Result:
-        """Acknowledge the message, so that it is not delivered again."""
+        """Acknowledge the message, so that it is not delivered again.
+
+        Returns:
+            True, or False if the lease had already ended. Another worker may then get the message.
+        """
         return self.queue.ack(self)
 
     def nack(self, *, delay: Duration | None = None, error: object = "") -> Result:
-        """Report that the message failed with an `error`, and have it retried after a `delay`."""
+        """Report that the message failed, so that it is retried or becomes a dead letter.
+
+        Args:
+            delay: The time until the retry, as seconds or a timedelta. The default is the queue's
+                backoff.
+            error: An exception or a text to record in a dead letter.
+
+        Returns:
+            True, or False if the lease had already ended. Another worker may then get the message.
+        """
         return self.queue.nack(self, delay=delay, error=error)
 
     def reject(self, error: object = "") -> Result:
-        """Make the message a dead letter that records the `error`."""
+        """Make the message a dead letter without further attempts.
+
+        Args:
+            error: An exception or a text to record in the dead letter.
+
+        Returns:
+            True, or False if the lease had already ended. Another worker may then get the message.
+        """
         return self.queue.reject(self, error)
 
     def release(self) -> Result:
-        """Return the message to the queue without counting this delivery."""
+        """Return the message to the queue without counting this delivery.
+
+        Returns:
+            True, or False if the lease had already ended. Another worker may then get the message.
+        """
         return self.queue.release(self)
 
     def extend(self, duration: Duration | None = None) -> Result:
-        """Restart the lease for a `duration`, by default for as long as before."""
+        """Renew the lease, because the message needs more time.
+
+        Args:
+            duration: The new length of the lease from now, as seconds or a timedelta. The default
+                is its previous length.
+
+        Returns:
+            True, or False if the lease had already ended. Another worker may then get the message.
+        """
         return self.queue.extend(self, duration)
 
 

@@ -1,4 +1,4 @@
-"""Looks at the messages of a queue without taking them."""
+"""The method of `Admin` that shows a queue's messages without receiving them."""
 
 from __future__ import annotations
 
@@ -18,8 +18,16 @@ class PeekedMessage:
     """A message that is still in its queue.
 
     Attributes:
-        deliveries: How often it has been delivered so far, which may be 0.
-        state: "ready", "leased", "delayed", or "dead" while it is on its way to the dead-letter topic.
+        topic: The topic that stores the message.
+        partition: The partition that stores the message.
+        offset: The message's offset in that partition.
+        timestamp_ms: The message's timestamp, in Unix milliseconds.
+        key: The key, or None.
+        value: The value, or None.
+        headers: The headers, as (name, value) pairs.
+        deliveries: The number of times that it has been delivered so far, which may be 0.
+        state: "ready", "leased", "delayed", or "dead" while it is on its way to the dead-letter
+            topic.
     """
 
     topic: str
@@ -34,7 +42,7 @@ class PeekedMessage:
 
 
 class PeekOperations:
-    """The part of `Admin` that looks into queues."""
+    """The base class of `Admin` for looking into queues."""
 
     _metadata: ClusterMetadata
 
@@ -44,10 +52,14 @@ class PeekOperations:
         It needs the same permissions as receiving, and also works while the queue is paused.
 
         Args:
-            name: The queue's name.
-            limit: The most messages to return, 1 to 1,000. Fewer are returned if they exceed 1 MiB.
+            name: The name of the queue.
+            limit: The most messages to return, 1 to 1,000 (default 10).
 
-        Raises QueueUnknown.
+        Returns:
+            The messages. There are fewer than `limit` if they would exceed 1 MiB.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
         """
         check_text(name=name)
         limit = whole_number("limit", limit, 1, RECEIVE_MESSAGES_MAX)

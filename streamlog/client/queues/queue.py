@@ -61,19 +61,45 @@ Messages = Message[Any] | Iterable[Message[Any]]
 
 
 class Queue:
-    """Sends, receives and settles messages. It is an asynchronous context manager and iterator.
+    """Sends messages to a queue, and receives and settles them.
+
+    A received message is leased: it stays hidden from other workers until it is settled or its
+    lease ends. The simplest worker passes a handler to `run`, which settles messages and extends
+    leases for you. You can also call `receive`, or iterate over the queue. The settling methods
+    return when the cluster has committed the change.
+
+    Create the queue first with `Admin.create_queue`. Use this object as an asynchronous context
+    manager. Every call to the cluster can raise a ClientError, such as QueueUnknown.
 
     Args:
-        bootstrap: "host:port,host:port" of some nodes.
+        bootstrap: The addresses of one or more nodes, as "host:port,host:port" or as a list. The
+            client discovers the other nodes through them.
         name: The name of the queue.
-        prefetch: How many messages one call leases at least, 1 to 1,000.
-        lease_ms: The length of this worker's leases, as milliseconds or a timedelta. The default is
-            the queue's lease.ms.
-        client_id, policy, security, environment: The same as for `Client`.
+        prefetch: The number of messages to ask for per call even if fewer are needed, 1 (the
+            default) to 1,000. The leases of prefetched messages run while they wait.
+        lease_ms: The length of this worker's leases, as milliseconds (at least 100) or a timedelta.
+            The default is the queue's `lease.ms` setting.
+        client_id: A name for this client in the nodes' logs.
+        policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
+        security: The TLS and login settings. By default they are read from environment variables
+            such as `STREAMLOG_CA_FILE`.
+        environment: A replacement for the network, the clock and the random numbers, for tests and
+            simulations. Applications leave it out.
 
-    The methods that settle `messages` take one message or several, and return when the cluster has
-    committed the change. They return False if a lease had ended, so that another worker may get the
-    message. All calls raise ClientError, such as QueueUnknown.
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An argument is out of range.
+
+    Example:
+        ```python
+        from streamlog.client import Queue
+
+        async with Queue("127.0.0.1:9092", "emails") as queue:
+            await queue.send(b"welcome alice")
+            async for message in queue:
+                print(message.value)
+                await message.ack()
+        ```
     """
 
     def __init__(
@@ -168,24 +194,32 @@ class Queue:
 
         Args:
             value: The content, as bytes.
-            key: With the setting order=key, messages of one key are handled in order.
-            headers: Names and values (bytes or None), as pairs or a dict.
-            delay: Deliver it only after this time: seconds or a timedelta, up to 3,650 days.
-            at: Deliver it only from this time on: a datetime with a time zone, or Unix
+            key: The key. With the setting `order=key`, messages with the same key are handled in
+                order.
+            headers: The headers, as a dict or as (name, value) pairs. Each value is bytes or None.
+            delay: Deliver the message only after this time, as seconds or a timedelta, up to 3,650
+                days.
+            at: Deliver the message only from this time on, as a datetime with a time zone or Unix
                 milliseconds.
-            priority: Higher numbers are delivered first. Allowed are 0 (the default) up to one less
-                than the queue's priority.levels.
+            priority: Higher numbers are delivered first. The range is 0 (the default) to one less
+                than the queue's `priority.levels`.
             topic: Which of the queue's topics to use. It is needed if the queue reads several, or
                 if the user may not describe the queue.
 
         Returns:
-            The id that workers see as `Message.id`. For a delayed message, `cancel_scheduled` and
-            `reschedule` of the `Client` take it too.
+            The id that workers see as `Message.id`. For a delayed message,
+                `Client.cancel_scheduled` and `Client.reschedule` take it too.
 
         Raises:
             ValueError: The queue lacks the priority, or its filters do not let the message in.
             TypeError: The value, the key or a header is not bytes.
             ClientError: The cluster refused the message or did not answer.
+
+        Example:
+            ```python
+            await queue.send(b"welcome alice", key=b"alice")
+            await queue.send(b"remind alice", delay=3_600)
+            ```
         """
         self._check_open()
         return await self._jobs.send(
@@ -207,10 +241,27 @@ class Queue:
     async def receive(
         self, count: int = 1, *, timeout_ms: Milliseconds | None = None
     ) -> list[Received]:
-        """Lease and return up to `count` messages (1 to 1,000) as soon as there is one.
+        """Lease messages, and return as soon as at least one is available.
 
-        After `timeout_ms` (milliseconds or a timedelta) it returns an empty list. By default it
-        waits forever.
+        Settle each message before its lease ends, or it is delivered again.
+
+        Args:
+            count: The most messages to return, 1 (the default) to 1,000.
+            timeout_ms: How long to wait, as milliseconds or a timedelta. The default is forever.
+
+        Returns:
+            The messages, or an empty list if none arrived in time.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+
+        Example:
+            ```python
+            messages = await queue.receive(10, timeout_ms=1_000)
+            for message in messages:
+                print(message.value)
+            await queue.ack(messages)
+            ```
         """
         timeout_ms = as_ms(timeout_ms)
         count = whole_number("count", count, 1, RECEIVE_MESSAGES_MAX)
@@ -235,24 +286,33 @@ class Queue:
 
         `stop`, `close`, Ctrl-C, SIGTERM and an exit inside a handler all let the running handlers
         finish, and release the other messages. Cancelling `run` cancels the handlers, and their
-        messages come again as soon as they have ended.
+        messages are delivered again as soon as they have ended.
 
         Args:
             handler: A coroutine function that takes a `Message`.
-            concurrency: How many handlers run at a time, 1 to 10,000.
-            extend_ms: How long a lease is extended for at most, as milliseconds or a timedelta. A
-                longer `time_limit` overrides it.
+            concurrency: The number of handlers that run at a time, 1 to 10,000 (default 16).
+            extend_ms: The longest time for which a lease is extended, as milliseconds or a
+                timedelta (default one hour). A longer `time_limit` overrides it.
             time_limit: Seconds or a timedelta after which a handler is cancelled, and its delivery
-                counts as failed.
+                counts as failed. By default there is no limit.
             final: Exception classes that make a message a dead letter at once. FinalError always
                 does. A queue without a dead-letter topic retries the message instead.
-            run_alone: Is called with each message when it arrives, and must not block. If it returns
-                True, the message is handled while this worker holds no other message.
+            run_alone: A function that is called with each message when it arrives, and must not
+                block. If it returns True, the message is handled while this worker holds no other
+                message.
 
         Raises:
             ClientError: The queue cannot be read, for example because it does not exist.
             SystemExit: A handler exited, or the process got SIGTERM (code 143).
             WrongUse: This object already runs a handler.
+
+        Example:
+            ```python
+            async def send_email(message):
+                print("sending", message.value)
+
+            await queue.run(send_email, concurrency=8, time_limit=60)
+            ```
         """
         options = RunOptions.checked(concurrency, extend_ms, time_limit, final, run_alone)
         await self._run_with(handler, options)
@@ -289,29 +349,71 @@ class Queue:
             self._is_stopped_early = True
 
     async def ack(self, messages: Messages) -> bool:
-        """Acknowledge messages, so that they are not delivered again."""
+        """Acknowledge messages, so that they are not delivered again.
+
+        Args:
+            messages: One message of this queue, or several.
+
+        Returns:
+            True, or False if a lease had already ended. Another worker may then get that message.
+        """
         return await self._settle(messages, pb.DISPOSITION_ACK)
 
     async def nack(
         self, messages: Messages, *, delay: Duration | None = None, error: object = ""
     ) -> bool:
-        """Report that messages failed, and have them retried after a `delay`.
+        """Report that messages failed, so that they are retried.
 
-        The delay is seconds or a timedelta, by default the queue's backoff. After its last delivery
-        a message becomes a dead letter that records the `error`.
+        A message that has used up its deliveries becomes a dead letter instead.
+
+        Args:
+            messages: One message of this queue, or several.
+            delay: The time until the retry, as seconds or a timedelta. The default is the queue's
+                backoff.
+            error: An exception or a text to record in a dead letter.
+
+        Returns:
+            True, or False if a lease had already ended. Another worker may then get that message.
         """
         return await self._settle(messages, pb.DISPOSITION_NACK, duration_ms("delay", delay), error)
 
     async def reject(self, messages: Messages, error: object = "") -> bool:
-        """Make messages dead letters that record the `error`."""
+        """Make messages dead letters without further attempts.
+
+        Args:
+            messages: One message of this queue, or several.
+            error: An exception or a text to record in the dead letters.
+
+        Returns:
+            True, or False if a lease had already ended. Another worker may then get that message.
+
+        Raises:
+            ClientError: The queue has no dead-letter topic.
+        """
         return await self._settle(messages, pb.DISPOSITION_REJECT, None, error)
 
     async def release(self, messages: Messages) -> bool:
-        """Return unprocessed messages to the queue without counting a delivery attempt."""
+        """Return unprocessed messages to the queue without counting a delivery attempt.
+
+        Args:
+            messages: One message of this queue, or several.
+
+        Returns:
+            True, or False if a lease had already ended. Another worker may then get that message.
+        """
         return await self._settle(messages, pb.DISPOSITION_RELEASE)
 
     async def extend(self, messages: Messages, duration: Duration | None = None) -> bool:
-        """Restart leases for a `duration` (seconds or a timedelta), by default as long as before."""
+        """Renew the leases of messages that need more time.
+
+        Args:
+            messages: One message of this queue, or several.
+            duration: The new length of the leases from now, as seconds or a timedelta. The default
+                is their previous length.
+
+        Returns:
+            True, or False if a lease had already ended. Another worker may then get that message.
+        """
         return await self._settle(
             messages, pb.DISPOSITION_EXTEND, duration_ms("duration", duration)
         )
@@ -376,7 +478,7 @@ class Queue:
         ]
 
     async def _give_back_unwanted(self) -> None:
-        """Give back at the end of a run, unless the application also waits in `receive`."""
+        """Release prefetched messages after a run, unless the application waits in `receive`."""
         if not self._prefetcher.wanted and (outcomes := await self._prefetcher.give_back()):
             await asyncio.wait(outcomes, timeout=CLOSE_S)
 

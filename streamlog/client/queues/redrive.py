@@ -1,4 +1,7 @@
-"""A queue's dead letters: found by a scan of their topic, and resolved by the queue's coordinator."""
+"""The methods of `Admin` that list, redrive and purge a queue's dead letters.
+
+The client finds dead letters by scanning their topic, and the queue's coordinator resolves them.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 ALL: Final = DeadLetterFilter()
 CALLS_PER_SECOND: Final = 10
-"""Over so many a rate is spread."""
+"""The number of calls per second over which a rate-limited redrive is spread."""
 
 
 class _Found(NamedTuple):
@@ -31,7 +34,7 @@ class _Found(NamedTuple):
 
 
 class DeadLetterOperations:
-    """The part of `Admin` that is about the dead letters of queues."""
+    """The base class of `Admin` for the dead letters of queues."""
 
     _metadata: ClusterMetadata
     _make_consumer: Callable[[], Consumer]
@@ -39,8 +42,19 @@ class DeadLetterOperations:
     async def list_dead_letters(
         self, name: str, *, where: DeadLetterFilter = ALL, limit: int | None = 100
     ) -> list[DeadLetter]:
-        """Those of a queue that pass `where` and were neither redriven nor purged, oldest first, up to
-        a `limit` (None: all). Raises QueueUnknown."""
+        """List the dead letters of a queue that have been neither redriven nor purged.
+
+        Args:
+            name: The name of the queue.
+            where: A filter. By default all dead letters pass.
+            limit: The most dead letters to return (default 100), or None for all.
+
+        Returns:
+            The dead letters, oldest first within each partition of the dead-letter topic.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+        """
         resolved = await self._resolved(name, where, limit)
         return [each.letter async for each in self._scan(name, resolved, where, limit)]
 
@@ -53,22 +67,34 @@ class DeadLetterOperations:
         per_second: float | None = None,
         validate_only: bool = False,
     ) -> int:
-        """Make dead letters messages of their queue again, with all their deliveries before them.
+        """Return dead letters to their queue, with a fresh set of delivery attempts.
 
-        Each is redriven once, also by calls that are repeated or run at the same time. Returns how many
-        this one redrove; fewer if an answer was lost.
+        Each dead letter is redriven once, even if calls are repeated or run at the same time.
 
-        For an SQS queue with a RedrivePolicy, use a message move task instead. This call neither sees
-        nor changes what its dead-letter queue holds, so messages could be processed twice.
+        For an SQS queue with a RedrivePolicy, use a message move task instead. This call neither
+        sees nor changes what its dead-letter queue holds, so messages could be processed twice.
 
         Args:
-            name: Of the queue.
-            where: Which of those that are there when it begins.
-            limit: Only the oldest so many.
-            per_second: At most so many.
-            validate_only: Only count them.
+            name: The name of the queue.
+            where: A filter on the dead letters that exist when the call begins. By default all
+                pass.
+            limit: Redrive only this many, starting with the oldest. By default there is no limit.
+            per_second: The most dead letters to redrive per second, at least 0.001. By default
+                there is no limit.
+            validate_only: If True, only count the dead letters.
 
-        Raises ClientError (OVERLOADED) when the queue stays at max.open for the call policy's time.
+        Returns:
+            The number that this call redrove. It is too low if a response was lost.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+            ClientError: The reason is OVERLOADED if the queue stays at its `max.open` limit for the
+                policy's `total_timeout_ms`.
+
+        Example:
+            ```python
+            count = await admin.redrive_dead_letters("emails", per_second=50)
+            ```
         """
         check_range("per_second", per_second, 0.001, inf, none=True)
         return await self._resolve(
@@ -83,8 +109,21 @@ class DeadLetterOperations:
         limit: int | None = None,
         validate_only: bool = False,
     ) -> int:
-        """Give dead letters up for good; their topic keeps its records. `where`, `limit` and the result
-        are as of `redrive_dead_letters`."""
+        """Discard dead letters permanently. Their records remain in the dead-letter topic.
+
+        Args:
+            name: The name of the queue.
+            where: A filter on the dead letters that exist when the call begins. By default all
+                pass.
+            limit: Purge only this many, starting with the oldest. By default there is no limit.
+            validate_only: If True, only count the dead letters.
+
+        Returns:
+            The number that this call purged. It is too low if a response was lost.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+        """
         return await self._resolve(name, where, limit, inf, redrive=False, only_count=validate_only)
 
     async def _resolved(self, name: str, where: object, limit: object) -> pb.ResolvedDeadLetters:

@@ -1,7 +1,9 @@
-"""Request and reply: a request is a record of a topic, servers share it through a queue, and replies go to
-partition 0 of TOPIC.replies, where the requester finds them by the correlation id.
+"""Request and reply on top of topics and queues.
 
-A request can not name another topic for its reply: it would write there with the server's rights.
+A request is a record of a topic, and the servers share the requests through a queue. Replies go to
+partition 0 of TOPIC.replies, where the requester finds them by their correlation id. A request
+cannot name another topic for its reply, because it would then write there with the server's
+permissions.
 """
 
 from __future__ import annotations
@@ -42,7 +44,8 @@ ERROR: Final = "streamlog.error"
 REPLIES_MAX: Final = 1_000
 TOPIC_CONFIG: Final = {"retention.ms": "1d", "segment.ms": "1h"}
 QUEUE_SETTINGS: Final = {"dead.letter.topic": "", "lease.ms": "3s"}
-"""A request whose server died goes to another while its sender still waits."""
+"""The lease is short, so that another server gets a dead server's request while its sender waits.
+"""
 
 
 class _Client(Protocol):
@@ -56,12 +59,12 @@ class _Waiting:
     def __init__(self, count: int) -> None:
         self.count = count
         self.replies: dict[bytes, ConsumerRecord] = {}
-        """By the queue that answered: a request may be served twice."""
+        """The first reply of each queue. A request may be served twice."""
         self.complete: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
 
 class Requests:
-    """Of one client. It reads the replies of each topic that it has asked, until it is closed."""
+    """Sends a client's requests, and reads the replies of each topic used until it is closed."""
 
     def __init__(self, client: _Client, environment: Environment) -> None:
         self._client, self._environment = client, environment
@@ -78,7 +81,10 @@ class Requests:
         count: int,
         timeout: Duration,
     ) -> list[ConsumerRecord]:
-        """The replies that came in time. Raises ClientError; TimeoutError if it could not be sent."""
+        """Send a request, and return the replies that arrive in time.
+
+        Raises ClientError, or TimeoutError if the request itself was not acknowledged in time.
+        """
         for name, part in (("value", value), ("key", key)):
             if part is not None and not isinstance(part, BYTES_LIKE):
                 raise TypeError(f"the {name} is of type {type(part).__name__}; give bytes")
@@ -119,7 +125,7 @@ class Requests:
         headers: Headers | None,
         timeout: Duration,
     ) -> ConsumerRecord:
-        """The first reply. Raises as `gather`, and RequestFailed."""
+        """Return the first reply. Raises what `gather` raises, and RequestFailed."""
         for reply in await self.gather(topic, value, key, headers, 1, timeout):
             if error := dict(reply.headers).get(ERROR):
                 raise RequestFailed(
@@ -132,7 +138,7 @@ class Requests:
         )
 
     async def close(self) -> None:
-        """Requests that wait raise ClientClosed."""
+        """Stop reading replies. Waiting requests raise ClientClosed."""
         for reader, _ in list(self._readers.values()):
             reader.cancel()
             await asyncio.wait([reader])
@@ -173,8 +179,7 @@ async def _unless_ended(reader: asyncio.Task[ClientError], wanted: asyncio.Futur
 
 
 class Server:
-    """Answers requests while it is entered (`async with`); `Client.serve` makes it of its `client`,
-    `topic`, `handler`, `queue` and `concurrency`."""
+    """Answers requests while it is entered with `async with`. `Client.serve` creates it."""
 
     def __init__(
         self,
@@ -230,7 +235,12 @@ class Server:
                     raise self._exit from None
 
     async def wait(self) -> None:
-        """Wait until the server ends, and raise what ended it, such as a revoked permission."""
+        """Wait until the server ends.
+
+        Raises:
+            ClientError: The error that ended the server, such as a revoked permission.
+            WrongUse: The server has not been entered.
+        """
         if self._running is None:
             raise WrongUse("the server does not run; enter it first, by `with` or `async with`")
         await asyncio.shield(self._running)

@@ -1,4 +1,4 @@
-"""Messages that the cluster produces later."""
+"""The methods of `Client` for scheduled messages, which the cluster produces at a later time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,19 @@ from streamlog.v1.record_pb2 import Record
 
 @dataclass(frozen=True, slots=True)
 class ScheduledMessage:
-    """One that waits for its topic."""
+    """A scheduled message that has not been produced to its topic yet.
+
+    Attributes:
+        id: The id for `Client.cancel_scheduled` and `Client.reschedule`.
+        due_at_ms: The time at which it is due, in Unix milliseconds.
+        key: The key, or None.
+        value: The value, or None.
+        headers: The headers, as (name, value) pairs.
+        is_sending: Whether it is being produced, so that it is too late to cancel or reschedule it.
+        owner: The user who scheduled it, or "" if it was scheduled without a login.
+        held_reason: The permission that the owner lacks, if the message is due and is held for that
+            reason.
+    """
 
     id: str
     due_at_ms: int
@@ -32,32 +44,33 @@ class ScheduledMessage:
     value: bytes | None
     headers: Headers
     is_sending: bool
-    """It is too late to cancel or reschedule it."""
     owner: str = ""
-    """The user who scheduled it. It is empty if the message was scheduled without a login."""
     held_reason: str = ""
-    """The permission that the owner lacks, if the message is due and is held for that reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class SchedulePage:
-    """Messages in the order in which they will be produced."""
+    """One page of the result of `Client.list_scheduled`.
+
+    Attributes:
+        messages: The messages, in the order in which they will be produced.
+        total: The number of messages on all pages.
+        next_page_token: The token for the next page, or "" on the last page.
+        problem: Why due messages are not being produced, or "".
+    """
 
     messages: list[ScheduledMessage]
     total: int
-    """On all pages."""
     next_page_token: str
-    """Empty on the last page."""
     problem: str
-    """Why due messages are not produced, or empty."""
 
 
 class ScheduleOperations(ABC):
-    """The part of `Client` that is about scheduled messages."""
+    """The base class of `Client` for scheduled messages."""
 
     @abstractmethod
     def _cluster(self) -> ClusterMetadata:
-        """Raises ClientClosed."""
+        """Return the client's view of the cluster. Raises ClientClosed."""
 
     async def schedule(
         self,
@@ -70,14 +83,39 @@ class ScheduleOperations(ABC):
         at: TimeMs | None = None,
         message_id: str | None = None,
     ) -> str:
-        """Have a record produced later, once. Returns its id, when it is committed.
+        """Have the cluster produce a record once, at a later time.
 
-        `topic`, `value`, `key` and `headers` are as of `Producer.send`. It is due after a `delay`
-        (seconds or a timedelta), or `at` a datetime with a time zone or Unix milliseconds.
-        With a `message_id` of your own (up to 128 bytes), the same call again does nothing, until
-        five minutes after the record was produced. Use `try_schedule` to learn whether it did.
+        The call returns when the cluster has committed the schedule.
 
-        Raises TypeError, ValueError, ClientError.
+        Args:
+            topic: The topic that will receive the record.
+            value: The value, as bytes or None.
+            key: The key, as bytes or None.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs. Each value is bytes or
+                None.
+            delay: The time until the record is due, as seconds or a timedelta, up to 3,650 days.
+            at: The time at which the record is due, as a datetime with a time zone or Unix
+                milliseconds. Give exactly one of `delay` and `at`.
+            message_id: An id of your own, up to 128 bytes. Repeating the call with the same id does
+                nothing, until five minutes after the record was produced. The default is a random
+                id.
+
+        Returns:
+            The message id, for `cancel_scheduled` and `reschedule`.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ClientError: The reason is SCHEDULE_ID_IN_USE if the id belongs to a different message.
+            TypeError: The key, the value or a header is not bytes.
+            ValueError: Both or neither of `delay` and `at` are given, or `delay` is out of range.
+
+        Example:
+            ```python
+            from datetime import timedelta
+
+            reminder = await client.schedule("orders", b"still unpaid?", delay=timedelta(days=3))
+            await client.cancel_scheduled("orders", reminder)
+            ```
         """
         if message_id is None:
             message_id = self._cluster().environment.random_bytes(16).hex()
@@ -98,14 +136,23 @@ class ScheduleOperations(ABC):
     ) -> bool:
         """Schedule a record as `schedule` does, and return whether this call added it.
 
-        `topic`, `value`, `message_id`, `key`, `headers`, `delay` and `at` are those of `schedule`.
+        Args:
+            topic: The topic that will receive the record.
+            value: The value, as bytes or None.
+            message_id: An id of your own, up to 128 bytes.
+            key: The key, as bytes or None.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs. Each value is bytes or
+                None.
+            delay: The time until the record is due, as seconds or a timedelta, up to 3,650 days.
+            at: The time at which the record is due, as a datetime with a time zone or Unix
+                milliseconds. Give exactly one of `delay` and `at`.
 
         Returns:
             False if the same request had been made before, so that nothing was added. That includes
-            an earlier attempt of this call whose answer was lost.
+                an earlier attempt of this call whose response was lost.
 
         Raises:
-            ClientError: Its reason is SCHEDULE_ID_IN_USE if the id belongs to a different message.
+            ClientError: The reason is SCHEDULE_ID_IN_USE if the id belongs to a different message.
         """
         request = schedule_request(topic, value, key, headers, delay, at, message_id)
         return (await call_queues(self._cluster(), request, pb.ScheduleResponse)).created
@@ -113,8 +160,17 @@ class ScheduleOperations(ABC):
     async def list_scheduled(
         self, topic: str, *, limit: int = PAGE_MESSAGES, page_token: str = ""
     ) -> SchedulePage:
-        """What waits for a `topic`: up to `limit` messages (0 to 1,000) or about 1 MiB.
-        `page_token` is the `next_page_token` of the page before."""
+        """Return one page of the messages that are scheduled for a topic.
+
+        Args:
+            topic: The name of the topic.
+            limit: The most messages on the page, 0 to 1,000 (default 100). A page also ends at
+                about 1 MiB.
+            page_token: The `next_page_token` of the previous page. Leave it out for the first page.
+
+        Returns:
+            The page, with the earliest messages first.
+        """
         check_text(page_token=page_token)
         limit = whole_number("limit", limit, 0, PAGE_MESSAGES_MAX)
         request = pb.ListScheduledRequest(
@@ -125,7 +181,16 @@ class ScheduleOperations(ABC):
         return SchedulePage(messages, page.total, page.next_page_token, page.problem)
 
     async def cancel_scheduled(self, topic: str, message_id: str) -> bool:
-        """True: it will never be produced. False: too late, or the `topic` has no such `message_id`."""
+        """Cancel a scheduled message.
+
+        Args:
+            topic: The topic that the message was scheduled for.
+            message_id: The id that `schedule` returned.
+
+        Returns:
+            True if the message will never be produced. False if it is too late, or if the topic has
+                no such message.
+        """
         check_text(message_id=message_id)
         request = pb.CancelScheduledRequest(topic=topic_name(topic), id=message_id)
         answer = await call_queues(self._cluster(), request, pb.CancelScheduledResponse)
@@ -139,8 +204,19 @@ class ScheduleOperations(ABC):
         delay: Duration | None = None,
         at: TimeMs | None = None,
     ) -> bool:
-        """Make it due after a `delay` from now, or `at` a time. False: it was sent or cancelled,
-        or the `topic` has no such `message_id`."""
+        """Change the time at which a scheduled message is due.
+
+        Args:
+            topic: The topic that the message was scheduled for.
+            message_id: The id that `schedule` returned.
+            delay: The time until the record is due, as seconds or a timedelta, up to 3,650 days.
+            at: The time at which the record is due, as a datetime with a time zone or Unix
+                milliseconds. Give exactly one of `delay` and `at`.
+
+        Returns:
+            True if the time was changed. False if the message has been produced or cancelled, or if
+                the topic has no such message.
+        """
         check_text(message_id=message_id)
         request = pb.RescheduleRequest(topic=topic_name(topic), id=message_id, due=_due(delay, at))
         answer = await call_queues(self._cluster(), request, pb.RescheduleResponse)

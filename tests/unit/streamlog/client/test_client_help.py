@@ -1,42 +1,72 @@
-"""What `help()` says of the client: each argument has its words, of the blocking classes too."""
+"""The public API is fully documented, because `help()` and the manual show its docstrings."""
 
 from __future__ import annotations
 
+import dataclasses
 import inspect
 import re
-from collections.abc import Callable
-from types import ModuleType
+from typing import Any
 
 import pytest
 
 from streamlog import client
 from streamlog.client import sync
 
-
-def explained(text: str) -> set[str]:
-    """Arguments that have an entry of their own, or are named as code in a sentence."""
-    entries = re.findall(r"^\s*([\w, ]+): ", text, re.MULTILINE)
-    code = re.findall(r"`([^`]+)`", text)
-    return set(re.findall(r"\w+", " ".join(entries + code)))
-
-
-def arguments(function: Callable[..., object]) -> set[str]:
-    """All but the object itself."""
-    return set(inspect.signature(function).parameters) - {"self"}
+PUBLIC = {
+    f"{module.__name__}.{name}": getattr(module, name)
+    for module in (client, sync)
+    for name in module.__all__
+}
 
 
-@pytest.mark.parametrize("face", [client, sync], ids=["asyncio", "blocking"])
-@pytest.mark.parametrize("name", ["Admin", "Client", "Consumer", "Producer", "Reading", "Worker"])
-def test_every_argument_is_explained(face: ModuleType, name: str) -> None:
-    """By its method, or by its class where many methods have it."""
-    kind = getattr(face, name)
-    methods = dict(inspect.getmembers(kind, inspect.isfunction))
-    left = {
-        called: arguments(method) - explained(f"{method.__doc__}\n{kind.__doc__}")
-        for called, method in methods.items()
-        if not called.startswith("_")
+def entries(documented: Any, section: str) -> list[str]:
+    """Return the names that a section of a Google-style docstring lists."""
+    found = re.search(
+        rf"^{section}:\n((?: .*\n?)+)", inspect.getdoc(documented) or "", re.MULTILINE
+    )
+    return re.findall(r"^    \**(\w+):", found[1], re.MULTILINE) if found else []
+
+
+def arguments(function: Any) -> list[str]:
+    return [name for name in inspect.signature(function).parameters if name != "self"]
+
+
+def own_members(kind: type) -> dict[str, Any]:
+    """Return the public methods and properties that the client's own code gives a class."""
+    return {
+        name: getattr(kind, name)
+        for base in kind.__mro__
+        if base.__module__.startswith("streamlog.client")
+        for name, member in vars(base).items()
+        if not name.startswith("_")
+        and (inspect.isfunction(member) or isinstance(member, property | classmethod))
     }
-    if name != "Reading":  # a client makes it
-        assert arguments(kind) >= {"consumer" if name == "Worker" else "bootstrap"}
-        left["__init__"] = arguments(kind) - explained(kind.__doc__)
-    assert {called: names for called, names in left.items() if names} == {}
+
+
+def test_every_class_documents_its_arguments_or_fields() -> None:
+    for name, kind in PUBLIC.items():
+        assert kind.__doc__, name
+        if not kind.__module__.startswith("streamlog.client"):
+            continue
+        if dataclasses.is_dataclass(kind) or issubclass(kind, tuple):
+            assert entries(kind, "Args") + entries(kind, "Attributes") == arguments(kind), name
+        elif not issubclass(kind, BaseException | str) and kind.__name__ != "Reading":
+            assert entries(kind, "Args") == arguments(kind), name
+
+
+def test_every_method_documents_exactly_its_arguments() -> None:
+    for class_name, kind in PUBLIC.items():
+        for name, member in own_members(kind).items():
+            assert member.__doc__, f"{class_name}.{name}"
+            if not isinstance(member, property):
+                assert entries(member, "Args") == arguments(member), f"{class_name}.{name}"
+
+
+@pytest.mark.parametrize("name", sync.__all__)
+def test_examples_of_the_blocking_client_are_blocking_code(name: str) -> None:
+    kind = getattr(sync, name)
+    assert "Example:" in kind.__doc__
+    for documented in (kind, *own_members(kind).values()):
+        for example in re.findall(r"```python\n(.*?)```", documented.__doc__, re.DOTALL):
+            assert not re.search(rf"\b(async|await)\b|client import {name}\b", example)
+            compile(inspect.cleandoc("\n" + example), name, "exec")

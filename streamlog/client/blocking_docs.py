@@ -1,0 +1,41 @@
+"""Derives the docstrings of the blocking client from those of the asyncio client.
+
+Each long text is written once. The blocking classes and methods get it at import time, with its
+examples rewritten to blocking code. Under `python -OO` there are no docstrings to derive.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+FunctionT = TypeVar("FunctionT", bound=Callable[..., object])
+
+_EXAMPLE: Final = "Example:\n"
+_ASYNC_KEYWORD: Final = re.compile(r"\b(?:async|await) ")
+_CLASS_IMPORT: Final = re.compile(r"(?<=from streamlog\.client)(?= import \w+\n)")
+
+
+def class_docstring(own: str | None, counterpart: str | None) -> str | None:
+    """Return a blocking class's own introduction, followed by its counterpart's sections."""
+    if own is None or counterpart is None:
+        return own
+    sections = counterpart[counterpart.rindex("\n", 0, counterpart.index("Args:")) :]
+    return f"{own.rstrip()}\n{_CLASS_IMPORT.sub('.sync', _without_await(sections))}"
+
+
+def documented_as(counterpart: Callable[..., object]) -> Callable[[FunctionT], FunctionT]:
+    """Return a decorator that gives a blocking method the docstring of its counterpart."""
+
+    def document(method: FunctionT) -> FunctionT:
+        method.__doc__ = counterpart.__doc__ and _without_await(counterpart.__doc__)
+        return method
+
+    return document
+
+
+def _without_await(docstring: str) -> str:
+    """Rewrite the example, which is the last section of a docstring, to blocking code."""
+    text, heading, example = docstring.partition(_EXAMPLE)
+    return text + heading + _ASYNC_KEYWORD.sub("", example)

@@ -1,1 +1,6 @@
-"""Replication by Raft: a sans-I/O core, a driver for many groups, and a runtime of state machines."""
+"""Raft replication for many groups per node.
+
+`raft` is the core algorithm and does no I/O. `multiraft` drives the core for all Raft groups of a
+node. `transport` carries messages between nodes, and `runtime` runs replicated state machines on a
+group. In this package, "group" always means a Raft group.
+"""

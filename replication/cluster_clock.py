@@ -1,38 +1,40 @@
-"""What time it is by the clocks of most nodes, and whether this node's own clock says the same.
+"""The cluster clock: the time according to a majority of the nodes.
 
-A wrong wall clock loses records in two ways: a leader whose clock is ahead takes young ones for old
-and deletes them, and what a clock that is behind has stamped is deleted too early by the next leader.
-So everything in a node that asks for the time of day asks here.
+A wrong wall clock loses records in two ways. A leader whose clock is ahead deletes recent records
+because they look old. A leader whose clock is behind writes old timestamps, so the next leader
+deletes those records too early. All code in a node therefore gets the time of day from here.
 
-**How clocks are compared.** Each heartbeat carries the sender's elapsed time, each answer that time
-again and the answering node's wall clock, which is taken for what it showed half a round trip ago. It is
-kept as an offset from this machine's elapsed time, which nobody can set and which a suspension does
-not stop: so a step of the own clock shows at the next call, not at the next heartbeat.
+**How clocks are compared.** Each heartbeat carries the sender's elapsed time. The response echoes
+that value and adds the responder's wall clock, which is assumed to have been read half a round trip
+ago. The reading is stored as an offset from this machine's elapsed time, which cannot be set and
+keeps running during a suspension. A step of the local wall clock is therefore detected at the next
+call, without waiting for a heartbeat.
 
-**What counts.** The time is the median of the clocks that are known, this node's included. It is
-confirmed when those of more than half of all nodes are within `offset_max_ms` of it. A node of an older version answers without a clock and does not count as a node here: while a
-cluster is upgraded, the newer ones compare among themselves.
+**Which time is used.** The cluster time is the median of the known clocks, including this node's.
+It is confirmed when the clocks of more than half of all nodes are within `offset_max_ms` of it. A
+node of an older version reports no clock and is not counted, so during an upgrade the newer nodes
+compare only among themselves.
 
-| the node | stamps with | deletes by age |
+| situation of the node | source of timestamps | deletes by age |
 |---|---|---|
-| agrees with a confirmed time | its own clock | yes |
-| is off by more than `offset_max_ms`, or was within HOLD_MS | the confirmed time | no |
-| hears of too few clocks, or of clocks that disagree | the time that was last confirmed, as it goes on; before there was one, the latest that is known | no |
-| is alone in its cluster | its own clock | yes |
-| sees the confirmed time itself step | the new time | no, for STEP_PAUSE_MS |
+| Its clock agrees with a confirmed time. | its own clock | yes |
+| Its clock is off by more than `offset_max_ms`, or was within the last HOLD_MS. | the confirmed time | no |
+| It knows too few clocks, or they disagree. | the last confirmed time plus the time elapsed since; if none was ever confirmed, the latest known clock | no |
+| It is the only node of its cluster. | its own clock | yes |
+| It sees the confirmed time itself step. | the new time | no, for STEP_PAUSE_MS |
 
-A leader with a wrong clock keeps its leaderships: it knows the right time to half a round trip,
-which is all that a stamp needs, and to move every leadership because of a clock would cost more than
-it helps. It does not delete, although it could: what waits can still go later, what went is gone.
-Where nobody knows the time, late is the side to err on: a record that is stamped too late is kept
-too long.
+A leader with a wrong clock keeps its leaderships. It knows the correct time to within half a round
+trip, which is enough for timestamps, and moving every leadership would cost more than it helps. It
+could also delete, but does not, because a deletion can be postponed but not undone. When the time
+is unknown, a later time is the safer error: a record with a late timestamp is only kept too long.
 
-The pause after a step is for clocks that all follow the same wrong source, and for the node that is alone:
-nobody contradicts them, but somebody may notice. A node that comes back from a suspension has a clock
-and an elapsed time that went on together; one that was frozen with both, as a virtual machine is, has
-the time of before until the first answers come, within a heartbeat.
+The pause after a step protects a single node, and clocks that all follow the same wrong source. No
+other clock contradicts them, but an operator may notice in time. When a node resumes from a
+suspension, its wall clock and its elapsed time have advanced together. When both were frozen, as in
+a paused virtual machine, the node uses the old time until the first responses arrive, which takes
+one heartbeat.
 
-What was rejected is in docs/adr/0020-cluster-clock.md.
+docs/adr/0020-cluster-clock.md lists the rejected alternatives.
 """
 
 from __future__ import annotations
@@ -49,44 +51,45 @@ from replication.types import NodeId
 
 OFFSET_MAX_MS: Final = 10_000.0
 HOLD_MS: Final = 10_000.0
-"""A clock that was off must have been right for so long before it is believed again."""
+"""How long a clock that was wrong must be correct before it is trusted again."""
 STEP_PAUSE_MS: Final = 3_600_000.0
-"""Nothing is deleted by its age for so long after the time that most nodes have made a step."""
+"""How long deletion by age is suspended after the confirmed time has stepped."""
 READING_MAX_AGE_MS: Final = 30_000.0
-"""A clock that was not heard of for longer does not count."""
+"""The age beyond which a reading of another node's clock is ignored."""
 READING_KEPT_MS: Final = 5_000.0
-"""For so long a reading counts instead of later ones that took longer and say the same."""
+"""How long a reading is preferred to later ones that agree with it but had a longer round trip."""
 
 _log = logging.getLogger(__name__)
 _NEVER: Final = float("-inf")
 
 
 class ClockState(Enum):
-    """How this node's clock stands to the others."""
+    """The result of comparing this node's clock with those of the other nodes."""
 
     AGREES = "agrees"
-    """With the confirmed time."""
+    """The clock agrees with the confirmed time."""
     WRONG = "wrong"
-    """It is off, or was until just now."""
+    """The clock is off, or was off within the last HOLD_MS."""
     DISPUTED = "disputed"
-    """The clocks that are known disagree, and no time was ever confirmed."""
+    """The known clocks disagree, and no time has ever been confirmed."""
     UNCONFIRMED = "unconfirmed"
-    """Too few clocks are known, or agree."""
+    """Too few clocks are known, or too few of them agree."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """The wall clock of another node."""
+    """One reading of another node's wall clock."""
 
     origin_ms: float | None
-    """What it showed when this machine's elapsed time was 0; None: the node does not tell."""
+    """That clock's value when this machine's elapsed time was 0. None if the node reports no clock.
+    """
     round_trip_ms: float
     taken_ms: float
-    """Elapsed time."""
+    """This machine's elapsed time when the reading was taken."""
 
 
 class ClusterClock:
-    """A `replication.ports.Clock` whose wall clock is the one described above.
+    """A `replication.ports.Clock` whose wall clock follows the majority of the nodes.
 
     Invariant: `confirmed` is set while the time is confirmed, as of the last comparison.
     """
@@ -97,28 +100,28 @@ class ClusterClock:
         offset_max_ms: float = OFFSET_MAX_MS,
         on_compared: Callable[[ClusterClock], None] = lambda _: None,
     ) -> None:
-        """`on_compared` is called after each comparison."""
+        """Create the clock. `on_compared` is called after each comparison."""
         self.offset_max_ms = offset_max_ms
-        """How far a clock may be from the time of most nodes; may be changed."""
+        """How far a clock may differ from the cluster time. It may be changed at run time."""
         self.confirmed = asyncio.Event()
         self.state = ClockState.UNCONFIRMED
         self.monotonic_ms: Callable[[], float] = clock.monotonic_ms
         self.elapsed_ms: Callable[[], float] = clock.elapsed_ms
-        """For heartbeats; see `replication.ports.MachineClock`."""
+        """The elapsed time that heartbeats carry. See `replication.ports.MachineClock`."""
         self.own_wall_ms: Callable[[], int] = clock.wall_ms
-        """What the machine's wall clock shows, right or wrong."""
+        """The machine's own wall clock, which may be wrong."""
         self._on_compared = on_compared
         self._others: Sequence[NodeId] = ()
         self._readings: dict[NodeId, _Reading] = {}
         self._origin_ms = self.own_wall_ms() - self.elapsed_ms()
-        """The time in use, when this machine's elapsed time was 0."""
+        """The value of the cluster time when this machine's elapsed time was 0."""
         self._was_confirmed = False
         self._off_ms = self._stepped_ms = _NEVER
 
     # -- the time ------------------------------------------------------------------------------
 
     def wall_ms(self) -> int:
-        """Unix milliseconds, for timestamps."""
+        """Return the time to use for timestamps, in Unix milliseconds."""
         own_ms = self.own_wall_ms()
         time_ms = self._origin_ms + self.elapsed_ms()
         if self.state is not ClockState.WRONG and abs(own_ms - time_ms) <= self.offset_max_ms:
@@ -126,8 +129,10 @@ class ClusterClock:
         return int(time_ms)
 
     def deletion_time_ms(self) -> int | None:
-        """Unix milliseconds, to delete by: what is too old at this time may go. None: the time is
-        not certain, and nothing may."""
+        """Return the time to use for deletion by age, in Unix milliseconds.
+
+        Return None if the time is uncertain. Nothing may be deleted by age then.
+        """
         own_ms, elapsed_ms = self.own_wall_ms(), self.elapsed_ms()
         if (
             self.state is ClockState.AGREES
@@ -139,7 +144,7 @@ class ClusterClock:
 
     @property
     def was_confirmed(self) -> bool:
-        """Most nodes have agreed on the time, at some moment since this one started."""
+        """Whether a majority has agreed on the time at any moment since this node started."""
         return self._was_confirmed
 
     @property
@@ -148,7 +153,7 @@ class ClusterClock:
         return self.own_wall_ms() - self._origin_ms - self.elapsed_ms()
 
     def others_ahead_ms(self) -> Mapping[NodeId, float]:
-        """How far the clocks of other nodes are ahead of the time in use, of those that are known."""
+        """Return how far each known clock of another node is ahead of the time in use."""
         return {
             node_id: reading.origin_ms - self._origin_ms
             for node_id, reading in self._readings.items()
@@ -158,8 +163,11 @@ class ClusterClock:
     # -- comparing -----------------------------------------------------------------------------
 
     def heard(self, node_id: NodeId, sent_ms: int, wall_ms: int) -> None:
-        """A node answered the heartbeat that was sent at `sent_ms` of elapsed time, and its wall clock
-        shows `wall_ms`; both are 0 when it does not tell."""
+        """Record the wall clock that a node reported in a heartbeat response.
+
+        `sent_ms` is the elapsed time at which the heartbeat was sent. Both values are 0 if the node
+        reports no clock.
+        """
         now_ms = self.elapsed_ms()
         before = self._readings.get(node_id)
         if not wall_ms:
@@ -167,13 +175,13 @@ class ClusterClock:
         else:
             round_trip_ms = now_ms - sent_ms
             if not 0 <= round_trip_ms <= self.offset_max_ms:
-                return  # It tells too little.
+                return  # The reading is too imprecise.
             origin_ms = wall_ms - (sent_ms + now_ms) / 2
             if (
                 before is not None
                 and before.origin_ms is not None
                 and before.round_trip_ms < round_trip_ms
-                and abs(before.origin_ms - origin_ms) <= round_trip_ms  # else that clock was set
+                and abs(before.origin_ms - origin_ms) <= round_trip_ms  # or it was stepped
                 and now_ms - before.taken_ms < READING_KEPT_MS
             ):
                 return
@@ -182,8 +190,10 @@ class ClusterClock:
             self.compare(self._others)
 
     def compare(self, others: Sequence[NodeId]) -> None:
-        """Judge the clocks anew; `others` are the other nodes of the cluster. Call it with each
-        heartbeat."""
+        """Compare the clocks and update `state`. Call this with each heartbeat.
+
+        `others` are the other nodes of the cluster.
+        """
         self._others = others
         self._readings = {n: self._readings[n] for n in others if n in self._readings}
         elapsed_ms = self.elapsed_ms()

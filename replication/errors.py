@@ -1,7 +1,7 @@
-"""What can go wrong in replication: one tree, noun phrases, each with the values that matter.
+"""The exceptions of replication. Each one carries the relevant values as attributes.
 
-`retriable`: the same call may succeed later, here or elsewhere.
-`indefinite`: the operation may have taken effect all the same.
+`retriable` means that the same call may succeed later, on this node or on another. `indefinite`
+means that the operation may have taken effect despite the error.
 """
 
 from __future__ import annotations
@@ -12,14 +12,16 @@ from replication.types import GroupId, LogPosition, NodeId, Offset, Term
 
 
 class ReplicationError(Exception):
-    """Root of the tree."""
+    """The base class of all replication errors."""
 
     retriable: ClassVar[bool] = False
     indefinite: ClassVar[bool] = False
 
 
 class InvariantViolation(AssertionError):
-    """A programmer's error: something that can not be true is. Survives `python -O`."""
+    """A programming error broke an invariant. Unlike `assert`, the check also runs under `python
+    -O`.
+    """
 
 
 def invariant(condition: object, message: str, **values: object) -> None:
@@ -35,7 +37,7 @@ def violate(message: str, **values: object) -> NoReturn:
 
 
 class NotLeader(ReplicationError):
-    """This replica does not lead the group; `leader` does, as far as is known."""
+    """This replica is not the group's leader. `leader` is the leader's node, if it is known."""
 
     retriable = True
 
@@ -46,7 +48,7 @@ class NotLeader(ReplicationError):
 
 
 class LeadershipLost(ReplicationError):
-    """The leader stepped down before the entry was known to be committed: it may yet be."""
+    """The leader stepped down before the entry was known to be committed. It may still commit."""
 
     retriable = True
     indefinite = True
@@ -59,7 +61,7 @@ class LeadershipLost(ReplicationError):
 
 
 class UnknownGroup(ReplicationError):
-    """No replica of the group is on this node."""
+    """This node has no replica of the group."""
 
     retriable = True
 
@@ -69,7 +71,7 @@ class UnknownGroup(ReplicationError):
 
 
 class Overloaded(ReplicationError):
-    """A bounded queue is full; nothing was taken."""
+    """A bounded queue is full, and nothing was accepted."""
 
     retriable = True
 
@@ -79,7 +81,7 @@ class Overloaded(ReplicationError):
 
 
 class MembershipChangeRefused(ReplicationError):
-    """The change is not allowed now; the reason says why."""
+    """The membership change is not allowed now. `reason` says why."""
 
     retriable = True
 
@@ -89,10 +91,10 @@ class MembershipChangeRefused(ReplicationError):
 
 
 class RecoveryRefused(ReplicationError):
-    """A group is not forced to go on without its majority; the reason says why.
+    """A forced recovery of a group was refused. `reason` says why.
 
-    `end` is that of the replica's log, where nothing but the other members stands against it; None
-    where there is no log here that the group could go on with.
+    `end` is the end of the local log if only the state of the other members prevents the recovery.
+    It is None if this node has no log from which the group could continue.
     """
 
     def __init__(self, group_id: GroupId, reason: str, end: LogPosition | None = None) -> None:
@@ -109,7 +111,7 @@ class OffsetOutOfRange(ReplicationError):
 
 
 class LeadershipTransferFailed(ReplicationError):
-    """Leadership was not handed over; the reason says why."""
+    """The leadership transfer did not complete. `reason` says why."""
 
     retriable = True
 
@@ -119,7 +121,7 @@ class LeadershipTransferFailed(ReplicationError):
 
 
 class LogCorrupt(ReplicationError):
-    """Bytes of a log that was durable fail their check: never served, never cut away."""
+    """Durable bytes of a log failed validation. They are never served and never truncated."""
 
     def __init__(self, group_id: GroupId, where: str, detail: str) -> None:
         self.group_id, self.where, self.detail = group_id, where, detail
@@ -127,7 +129,7 @@ class LogCorrupt(ReplicationError):
 
 
 class StorageFailed(ReplicationError):
-    """The disk failed a write or an fsync: the node stops serving, and never retries."""
+    """A write or an fsync failed. The node stops serving and never retries."""
 
     def __init__(self, operation: str, cause: str) -> None:
         self.operation, self.cause = operation, cause
@@ -135,7 +137,7 @@ class StorageFailed(ReplicationError):
 
     @staticmethod
     def caused_by(operation: str, error: BaseException) -> StorageFailed:
-        """Return the failure for an exception, which is kept so that the log shows its traceback."""
+        """Return the failure for an exception, chained so that the log shows its traceback."""
         is_expected = isinstance(error, OSError | ReplicationError)
         failure = StorageFailed(operation, str(error) if is_expected else repr(error))
         failure.__cause__ = error
@@ -143,8 +145,10 @@ class StorageFailed(ReplicationError):
 
 
 class DirectoryOutdated(StorageFailed):
-    """The data directory is an old copy of itself: the node forgot what it promised since. It says
-    nothing more; its next start has the replicas replaced."""
+    """The data directory is an old copy, so the node has lost later votes and acknowledgements.
+
+    The node sends nothing more. After its next start, its replicas are replaced.
+    """
 
     def __init__(self, recovered_lsn: int, heard_lsn: int) -> None:
         self.recovered_lsn, self.heard_lsn = recovered_lsn, heard_lsn
@@ -156,7 +160,7 @@ class DirectoryOutdated(StorageFailed):
 
 
 class DiskFull(ReplicationError):
-    """No space is left for data; votes and deletions still go through."""
+    """No space is left for data. Votes and deletions still succeed."""
 
     retriable = True
 
@@ -168,7 +172,7 @@ class DiskFull(ReplicationError):
 
 
 class CommitTimedOut(ReplicationError):
-    """The command was appended, but not known to be committed in time: it may yet be."""
+    """The command was appended, but was not known to be committed in time. It may still commit."""
 
     retriable = True
     indefinite = True
@@ -181,8 +185,10 @@ class CommitTimedOut(ReplicationError):
 
 
 class StateMachineFailed(ReplicationError):
-    """The state machine of a group can not go on here: its log or snapshot is unreadable, or a
-    committed record does not replay. Other replicas may serve."""
+    """The state machine of a group cannot continue on this node. Other replicas may still serve.
+
+    Either its log or snapshot is unreadable, or replaying a committed record failed.
+    """
 
     retriable = True
 

@@ -1,7 +1,7 @@
-"""What is offered to those who build on replication: a node's groups, and one group.
+"""The interfaces that replication offers: `GroupHost` for a node, `ReplicatedGroup` for a group.
 
-`replication/multiraft` implements both protocols; the broker, the runtime of state machines and
-the cluster layer use them. All calls are made on the node's event loop.
+`replication/multiraft` implements both. Partitions, the state machine runtime and the cluster layer
+use them. All calls must be made on the node's event loop.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from replication.types import (
 
 @value_object
 class Proposal:
-    """An entry that the leader appended; it is not committed before `committed` is done.
+    """An entry that the leader has appended. It is not committed until `committed` is done.
 
-    `committed` ends with None, with LeadershipLost (indefinite), or with StorageFailed. It belongs
-    to the group: wait through `asyncio.shield`, never cancel it.
+    `committed` resolves to None, or fails with LeadershipLost (the outcome is unknown) or
+    StorageFailed. The group owns this future: wait through `asyncio.shield`, and never cancel it.
     """
 
     base: Offset
@@ -43,26 +43,26 @@ class Proposal:
 
 
 class GroupObserver(Protocol):
-    """Hears of a group's changes, in order, synchronously; must not block or raise."""
+    """Receives a group's changes synchronously and in order. It must not block or raise."""
 
     def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
-        """Role, term or leader changed."""
+        """Handle a change of the role, the term or the leader."""
         ...
 
     def leadership_established(self, term: Term) -> None:
-        """This node leads and an entry of its own term committed: it may serve reads."""
+        """Handle the first commit of this leader's own term. The leader may now serve reads."""
         ...
 
     def committed(self, end: Offset) -> None:
-        """The commit moved up to `end`."""
+        """Handle the advance of the commit offset to `end`."""
         ...
 
     def log_replaced(self) -> None:
-        """A snapshot install took the log's place: what was derived from it must be derived again."""
+        """Handle a snapshot install. All state derived from the old log must be rebuilt."""
         ...
 
     def membership_changed(self, membership: Membership, committed: bool) -> None:
-        """The configuration in force changed, or became committed."""
+        """Handle a change or a commit of the current configuration."""
         ...
 
 
@@ -70,13 +70,16 @@ class SnapshotSource(Protocol):
     """The state machine that runs on a group."""
 
     def save_snapshot_soon(self, through: Offset) -> bool:
-        """Keep the state as it is, also where it was kept before. False: not all that lies below
-        `through` is in it, or it runs no more."""
+        """Schedule a snapshot of the current state, even if one was already saved at this offset.
+
+        Return False if the state does not include every entry below `through`, or if the state
+        machine has stopped.
+        """
         ...
 
 
 class ReplicatedGroup(Protocol):
-    """One group with a replica on this node."""
+    """A Raft group that has a replica on this node."""
 
     @property
     def creation(self) -> GroupCreation: ...
@@ -92,71 +95,85 @@ class ReplicatedGroup(Protocol):
 
     @property
     def leader(self) -> NodeId | None:
-        """Node that leads in `term`, as far as is known."""
+        """The node that leads in `term`, if it is known."""
         ...
 
     @property
     def established(self) -> bool:
-        """This node leads, and an entry of its own term is committed."""
+        """Whether this node leads and has committed an entry of its own term."""
         ...
 
     @property
     def start(self) -> Offset:
-        """First offset: a committed entry deleted what lies below. The log's own start
-        follows, when that entry is durable here and covered by a checkpoint."""
+        """The first offset of the group. A committed control entry deleted everything below it.
+
+        The start of the stored log follows once that entry is durable here and covered by a
+        checkpoint.
+        """
         ...
 
     @property
     def commit_end(self) -> Offset:
-        """Exclusive end of what is known to be committed."""
+        """The exclusive end of the entries that are known to be committed."""
         ...
 
     @property
     def membership(self) -> Membership:
-        """The configuration in force."""
+        """The current configuration, committed or not."""
         ...
 
     @property
     def membership_committed(self) -> bool:
-        """It is known to be committed."""
+        """Whether the current configuration is known to be committed."""
         ...
 
     def propose(self, draft: EntryDraft) -> Proposal:
-        """Append as the leader, at once. Raises NotLeader, Overloaded (uncommitted bytes over
-        their bound), DiskFull, StorageFailed; then nothing was appended."""
+        """Append an entry to the leader's log immediately.
+
+        Raises NotLeader, Overloaded (too many uncommitted bytes), DiskFull or StorageFailed. In
+        those cases nothing was appended.
+        """
         ...
 
     async def read_barrier(self) -> Offset:
-        """A commit end that was the group's at some moment after the call began (ReadIndex).
-        Raises NotLeader; callers bound the wait with a timeout."""
+        """Return a commit offset that was the group's at some moment after the call began.
+
+        This is Raft's ReadIndex. Raises NotLeader. The caller must apply its own timeout.
+        """
         ...
 
     async def transfer_leadership(self, to: NodeId) -> None:
-        """Hand over; returns when another leads or the transfer expired (then raises)."""
+        """Transfer leadership, and return when another node leads. Raises if that times out."""
         ...
 
     async def change_membership(self, target: Membership) -> None:
-        """Returns when the new configuration is committed. Raises MembershipChangeRefused."""
+        """Change the configuration and wait for its commit. Raises MembershipChangeRefused."""
         ...
 
     @property
     def installing(self) -> bool:
-        """A copy of the log is being received."""
+        """Whether this replica is receiving a snapshot install."""
         ...
 
     def ask_for_copy(self) -> None:
-        """As follower: ask the leader for a snapshot install of the log in the place of this one,
-        part of which is damaged and was deleted on the others. Whether it comes shows in
-        `log_replaced` of the observers; nothing happens when there is no leader, or it is here."""
+        """Ask the leader to replace this follower's log through a snapshot install.
+
+        Use this when part of the log is damaged and the other replicas have deleted that part.
+        Observers get `log_replaced` if the install happens. The call does nothing if there is no
+        leader or if this node leads.
+        """
         ...
 
     def use_snapshots_of(self, source: SnapshotSource) -> None:
-        """This runs on the group from now on."""
+        """Register the state machine that runs on this group from now on."""
         ...
 
     def ask_for_snapshot(self, through: Offset) -> bool:
-        """Have the state machine save a snapshot of its state soon: the one that is there, or part
-        of the log below `through`, is damaged. False: none runs here, or it is not past that."""
+        """Ask the state machine to save a snapshot soon.
+
+        Use this when the existing snapshot, or part of the log below `through`, is damaged. Return
+        False if no state machine runs here or if it has not reached `through`.
+        """
         ...
 
     async def move_log_start(self, start: Offset) -> None:
@@ -164,68 +181,75 @@ class ReplicatedGroup(Protocol):
         ...
 
     def add_observer(self, observer: GroupObserver) -> None:
-        """It hears of what happens from now on."""
+        """Register an observer, which is notified of all later changes."""
         ...
 
     def replica_progress(self) -> Mapping[ReplicaId, Offset]:
-        """As leader: fsynced match end of each member; else empty."""
+        """Return the fsynced match offset of each member. It is empty except on the leader."""
         ...
 
     @property
     def copied(self) -> Mapping[ReplicaId, Offset]:
-        """As leader: how much of the log was sent to replicas that are being given a snapshot
-        install. None of it counts before all of it is there; it is for people to see."""
+        """How much of the log this leader has sent to each replica that is receiving an install.
+
+        The value is for display only, because an install does not count until it is complete.
+        """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class ForcedRecovery:
-    """What a group goes on with, at one replica, when its majority is gone for good.
+    """The state with which a group continues at one replica after permanently losing its majority.
 
-    Kept is the log of this replica, [start, end). Gone may be every committed entry from `end` on;
-    nobody who is left knows whether there was any.
+    This replica's log, [start, end), is kept. Any committed entries from `end` on are lost, and the
+    survivors cannot know whether there were any.
     """
 
     group_id: GroupId
     term: Term
-    """Newest that this replica saw, before the recovery."""
+    """The highest term that this replica saw before the recovery."""
     start: Offset
     end: Offset
-    """Exclusive end of what is kept."""
+    """The exclusive end of the entries that are kept."""
     end_term: Term
     """Term of the last entry kept."""
     commit_end: Offset
-    """As far as this replica knows; what it keeps above may never have been committed."""
+    """The commit offset known to this replica. Kept entries above it may never have been committed.
+    """
     heard_commit_end: Offset
-    """As the last leader told it, 0 when none did since the start: where it is above `end`,
-    entries are gone for certain."""
+    """The commit offset that the last leader reported, or 0 if none did since the node started.
+
+    If it is above `end`, committed entries are certainly lost.
+    """
     survivors: tuple[Replica, ...]
     left_behind: tuple[Replica, ...]
-    """Members that are none any more. Should one of them come back, it is not listened to."""
+    """The members that the recovery removes. If one of them returns, its messages are ignored."""
 
 
 @value_object
 class KnownLeader:
-    """What a node was told of a group's leader."""
+    """The leader of a group, as last reported to this node."""
 
     term: Term
     node_id: NodeId
 
 
 class AddressBook(Protocol):
-    """Where nodes are."""
+    """Provides the addresses of the other nodes."""
 
     def address_of(self, node_id: NodeId) -> str | None:
-        """host:port for other nodes, or None when the node is not known (yet)."""
+        """Return the host:port that the node offers to its peers, or None if it is unknown."""
         ...
 
     def registered(self, node_id: NodeId) -> bool:
-        """The node itself told its cluster this address. Else it is configured: a node of another
-        cluster may be there."""
+        """Return whether the node itself registered this address with its cluster.
+
+        Otherwise the address comes from the settings, and may belong to a node of another cluster.
+        """
         ...
 
     def nodes(self) -> Sequence[NodeId]:
-        """Every other node that is known, ascending."""
+        """Return the ids of all other known nodes, in ascending order."""
         ...
 
 
@@ -234,24 +258,24 @@ class MembershipClaim:
     """A node of another cluster counts this node among the members of its groups."""
 
     node_id: NodeId
-    """Who says so."""
+    """The node that makes the claim."""
     cluster_id: int
     """The cluster of that node."""
 
 
 class GroupHost(Protocol):
-    """All groups of a node."""
+    """Runs all Raft groups of a node."""
 
     async def start(self) -> None:
-        """Open every recovered log and take part."""
+        """Open every recovered log and start its replica."""
         ...
 
     async def stop(self) -> None:
-        """Take part no more; the logs are stopped by their owner."""
+        """Stop all replicas. The logs are stopped by their owner."""
         ...
 
     def services(self) -> Sequence[Service]:
-        """What the node must listen to for its peers."""
+        """Return the services that the node must offer to its peers."""
         ...
 
     @property
@@ -260,8 +284,11 @@ class GroupHost(Protocol):
     async def create(
         self, creation: GroupCreation, *, campaign: bool, election_delay_ms: float = 0.0
     ) -> ReplicatedGroup:
-        """Create the replica and take part; `campaign`: try to lead at once; `election_delay_ms`:
-        wait so much longer than usual for another to do so."""
+        """Create a replica and start it.
+
+        With `campaign`, the replica starts an election immediately. `election_delay_ms` is added to
+        its first election timeout, which gives another replica time to become the leader.
+        """
         ...
 
     async def remove(self, group_id: GroupId) -> None:
@@ -274,7 +301,7 @@ class GroupHost(Protocol):
         survivors: Sequence[ReplicaId],
         lost: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        """What `force_membership` would do now. Raises UnknownGroup, RecoveryRefused."""
+        """Return what `force_membership` would do now. Raises UnknownGroup or RecoveryRefused."""
         ...
 
     async def force_membership(
@@ -283,35 +310,40 @@ class GroupHost(Protocol):
         survivors: Sequence[ReplicaId],
         lost: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        """Make the group go on with these members as its only voters, and with this replica's
-        log: its majority is gone for good, says an operator.
+        """Force the group to continue with this replica's log, and the survivors as its only
+        voters.
 
-        Returns when this node leads the group; callers bound the wait with a timeout. Breaks a
-        promise: what the lost majority committed and this replica does not have is lost.
+        An operator requests this when the majority is permanently lost. It breaks the durability
+        guarantee: entries that the lost majority committed and this replica lacks are lost. The
+        call returns when this node leads the group. The caller must apply its own timeout.
 
         Args:
-            group_id: a group with a replica here.
-            survivors: of its members; the replica here is one of them.
-            lost: members that take part no more, though their nodes live.
+            group_id: A group that has a replica on this node.
+            survivors: The members to keep, including the local replica.
+            lost: Members that no longer participate although their nodes are alive.
 
-        Raises UnknownGroup, and RecoveryRefused: a majority of the members is alive as far as
-        this node knows, or the log here is damaged or empty.
+        Raises:
+            UnknownGroup: This node has no replica of the group.
+            RecoveryRefused: A majority of the members is alive as far as this node knows, or the
+                local log is damaged or empty.
         """
         ...
 
     def leader_of(self, group_id: GroupId) -> KnownLeader | None:
-        """Of any group of the cluster: local knowledge or the newest announcement."""
+        """Return the leader of any group, from the local replica or the newest announcement."""
         ...
 
     def boot_of(self, node_id: NodeId) -> int:
-        """Boot id of the process that is heard under the id of another node; 0: none within the
-        failure detection time."""
+        """Return the boot id of the process that currently uses another node's id.
+
+        Return 0 if nothing was received from that node within the failure detection time.
+        """
         ...
 
     def heard_of(self, node_id: NodeId) -> HeardJournal:
-        """What another node said last of its journal, whenever that was."""
+        """Return the journal position that another node last reported, however long ago."""
         ...
 
     def live_nodes(self) -> frozenset[NodeId]:
-        """Nodes heard of within the failure detection time, this one included."""
+        """Return this node and all nodes that were seen within the failure detection time."""
         ...

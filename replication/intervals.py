@@ -1,5 +1,4 @@
-"""Runs work in rounds, at an interval that an operator may change, or set to 0, while the node runs;
-and runs many actions, a bounded number at a time."""
+"""Helpers for periodic work with a changeable interval, and for work with bounded concurrency."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from typing import Final, TypeVar
 ResultT = TypeVar("ResultT")
 
 ASK_AGAIN_MS: Final = 10_000
-"""How often to ask for the interval while a round is waited for: it may be another one now."""
+"""How often the interval is read again during a wait, because an operator may have changed it."""
 
 
 async def run_rounds(
@@ -21,8 +20,10 @@ async def run_rounds(
     *,
     first_within_ms: float = math.inf,
 ) -> None:
-    """A round after each interval, until cancelled; 0: none now. The first one comes after an
-    interval, too, or after `first_within_ms` if that is shorter."""
+    """Run `work` after each interval, until cancelled. An interval of 0 suspends the work.
+
+    The first run also waits for one interval, or for `first_within_ms` if that is shorter.
+    """
     longest_ms = first_within_ms
 
     def after_ms() -> float:
@@ -42,7 +43,10 @@ async def run_rounds(
 async def gather_bounded(
     actions: Sequence[Callable[[], Awaitable[ResultT]]], concurrent: int
 ) -> list[ResultT]:
-    """Run all in order, at most `concurrent` at a time; results in the order they came."""
+    """Start the actions in order, at most `concurrent` at a time.
+
+    Return their results in the order of completion.
+    """
     queue = deque(actions)
     results: list[ResultT] = []
 

@@ -1,14 +1,16 @@
-"""What replication requires of a node's storage, and of the codec of entries.
+"""The interfaces that replication requires of a node's storage and of the entry codec.
 
-`streamlog/storage` implements the first, `streamlog/model` the second; replication knows neither.
+`streamlog/storage` implements the storage and `streamlog/model` the codec. Replication imports
+neither. The storage must guarantee the following:
 
-Duties of the storage:
-1. Writes of one group become durable in the order of their WriteSequence, and completions are
-   reported on the event loop, after the calls that made the writes returned, a batch a flush.
-2. A read sees an append from the moment `append` returned, durable or not.
-3. After a failed fsync nothing is ever reported complete again; `failed` is called once.
-4. After a crash a log holds every write that was reported complete, and of the later ones a
-   prefix; a torn or rotten entry is never handed out.
+1. The writes of one group become durable in the order of their WriteSequence. Completions are
+   reported on the event loop, in one batch per flush, and only after the calls that made the writes
+   have returned.
+2. A read sees an append as soon as `append` has returned, whether or not it is durable.
+3. After a failed fsync, no write is ever reported complete again, and `LogListener.storage_failed`
+   is called once.
+4. After a crash, a log contains every write that was reported complete, and a prefix of the later
+   writes. A torn or corrupt entry is never returned.
 """
 
 from __future__ import annotations
@@ -33,52 +35,54 @@ from replication.types import (
 
 
 class EntryDraft(Protocol):
-    """An entry that is complete except for its place in the log."""
+    """An entry that is complete except for its offset and term."""
 
     @property
     def span(self) -> int:
-        """Offsets it takes, 1 to 16,384."""
+        """The number of offsets that the entry occupies, from 1 to 16,384."""
         ...
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of the frame."""
+        """The size of the entry's frame."""
         ...
 
     def frame(self, base: Offset, term: Term) -> bytes:
-        """The stored bytes at that place."""
+        """Return the bytes to store for this entry at the given offset and term."""
         ...
 
 
 class EntryCodec(Protocol):
-    """Frames entries and reads them."""
+    """Encodes entries as frames, and decodes them."""
 
     def control(self, group: GroupCreation, body: ControlBody, wall_ms: int) -> EntryDraft:
-        """A control entry (span 1)."""
+        """Build a control entry, which occupies one offset."""
         ...
 
     def records(self, group: GroupCreation, values: Sequence[bytes], wall_ms: int) -> EntryDraft:
-        """One entry with a record (null key) for each value, 1 to 16,384."""
+        """Build one entry that has a record with a null key for each of 1 to 16,384 values."""
         ...
 
     def split(
         self, group: GroupCreation, frames: bytes
     ) -> tuple[tuple[EntryMeta, ...], tuple[bytes, ...]]:
-        """Check every frame (lengths, frame CRC, topic id and partition, contiguity) and take a
-        run of them apart. Raises LogCorrupt."""
+        """Validate consecutive frames, and return the metadata and the bytes of each.
+
+        The checks cover lengths, frame CRC, topic id, partition and contiguity. Raises LogCorrupt.
+        """
         ...
 
     def values(self, frames: bytes) -> Sequence[tuple[Offset, bytes]]:
-        """Offsets and values of the records of data entries; control entries are skipped."""
+        """Return the offset and value of each record, skipping control entries."""
         ...
 
 
 class ReplicaLog(Protocol):
-    """The log of one group on this node. Start and end are half-open: [start, end)."""
+    """The log of one group on this node. It covers the half-open range [start, end)."""
 
     @property
     def creation(self) -> GroupCreation:
-        """As it was journalled."""
+        """The parameters with which the replica was created, as stored in the journal."""
         ...
 
     @property
@@ -88,12 +92,12 @@ class ReplicaLog(Protocol):
 
     @property
     def start(self) -> LogPosition:
-        """First offset held, and the term of the entry before it (0 when none)."""
+        """The first stored offset, and the term of the entry before it (0 if there is none)."""
         ...
 
     @property
     def end(self) -> LogPosition:
-        """Exclusive end, appended but maybe not yet durable, and its last entry's term."""
+        """The exclusive end and the last entry's term, whether or not they are durable yet."""
         ...
 
     @property
@@ -103,52 +107,66 @@ class ReplicaLog(Protocol):
 
     @property
     def memberships(self) -> Sequence[tuple[Offset, Membership]]:
-        """The membership in force at `start`, then each later one at the offset of its entry."""
+        """The configuration in effect at `start`, then each later one with its entry's offset."""
         ...
 
     @property
     def log_starts(self) -> Sequence[tuple[Offset, Offset]]:
-        """(offset of the entry, start) of the entries that move the log's start further, as far as
-        `log_start_committed` was not told of them; by offset."""
+        """(entry offset, new start) for each entry that advances the log's start, ordered by
+        offset.
+
+        Entries that were already reported through `log_start_committed` are left out.
+        """
         ...
 
     @property
     def needs_install(self) -> bool:
-        """The log was damaged or lost: the replica neither votes nor acknowledges until a whole
-        copy is installed."""
+        """Whether the log was damaged or lost.
+
+        The replica then neither votes nor acknowledges until a complete copy is installed.
+        """
         ...
 
     @property
     def lost(self) -> bool:
-        """Part of what was durable can not be read back that may have told of this replica's votes:
-        it takes part no more (`needs_install`), not even by a copy, and another one, of a new id,
-        takes its place. What is left of the log can be read."""
+        """Whether durable data that may have recorded this replica's votes is unreadable.
+
+        Such a replica no longer participates (`needs_install` is set), and a snapshot install does
+        not revive it. A replica with a new id replaces it. The rest of its log can still be read.
+        """
         ...
 
     def accept_loss(self) -> Awaitable[None]:
-        """Go on with what is left, by an operator's will: not `lost` any more at once, and for good
-        when what it returns is done. Only for a log that is there. Raises StorageFailed there."""
+        """Continue with the remainder of the log, at an operator's request.
+
+        `lost` is cleared immediately, and the change is durable when the returned awaitable is
+        done. The awaitable may raise StorageFailed. Call this only if the log still exists.
+        """
         ...
 
     def term_at(self, end: Offset) -> Term | None:
-        """Term of the entry that ends at or spans below `end`; `start.term` at `start`; None
-        below start or above end."""
+        """Return the term of the entry that contains offset `end - 1`.
+
+        Return `start.term` at the log's start, and None below the start or above the end.
+        """
         ...
 
     def check_room(self, size_bytes: int) -> None:
-        """Raises DiskFull or Overloaded when an append of so many bytes of data entries would:
-        asked before the core gives an entry its place, because afterwards it can not be refused.
+        """Raise DiskFull or Overloaded if appending `size_bytes` of data entries would.
+
+        Call this before the core assigns offsets to an entry, because the entry cannot be refused
+        afterwards.
         """
         ...
 
     def append(
         self, write: WriteSequence, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
-        """Append frames that connect to `end`. Raises DiskFull before anything is taken."""
+        """Append frames that begin at `end`. Raises DiskFull before anything is appended."""
         ...
 
     def truncate(self, write: WriteSequence, end: Offset) -> None:
-        """Remove [end, ...); `end` must be an entry's boundary."""
+        """Remove [end, ...). `end` must be an entry boundary."""
         ...
 
     def save_hard_state(self, write: WriteSequence, state: HardState) -> None:
@@ -156,29 +174,40 @@ class ReplicaLog(Protocol):
         ...
 
     def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
-        """Whole frames from the one that holds `start`, none at or above `end`, at most
-        `max_bytes` but at least one; empty at the end; None when the disk would be asked.
+        """Return whole frames, beginning with the one that contains `start`, without blocking.
 
-        Raises OffsetOutOfRange below the start or above the end, LogCorrupt on a bad check.
+        No frame at or above `end` is included. The result has at most `max_bytes`, but at least one
+        frame. It is empty at the end of the log, and None if the read would have to wait for the
+        disk.
+
+        Raises OffsetOutOfRange below the log's start or above its end, and LogCorrupt if validation
+        fails.
         """
         ...
 
     async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
-        """As read_nowait, waiting for the disk."""
+        """Read like `read_nowait`, but wait for the disk if necessary."""
         ...
 
     def log_start_committed(self, start: Offset) -> None:
-        """A control entry moved the start: later reads below it fail; whole segments go."""
+        """Apply a committed control entry that moved the log's start.
+
+        Later reads below `start` fail, and whole segments below it are deleted.
+        """
         ...
 
     async def save_snapshot(self, through: LogPosition, data: bytes) -> None:
-        """Durably keep a state machine's snapshot of everything below `through`, then forget
-        the log below it in whole segments (`start` moves)."""
+        """Durably store a state machine's snapshot, which covers all entries below `through`.
+
+        Whole segments below `through` are then deleted, which moves `start`.
+        """
         ...
 
     async def load_snapshot(self) -> tuple[LogPosition, bytes] | None:
-        """The newest snapshot, checked; None when there is none, and the log begins at 0. Raises
-        LogCorrupt when what lies below the log is not here."""
+        """Return the newest snapshot, validated, or None if there is none and the log begins at 0.
+
+        Raises LogCorrupt if the state below the log's start is unavailable.
+        """
         ...
 
     async def begin_install(
@@ -188,85 +217,99 @@ class ReplicaLog(Protocol):
         log_state: bytes,
         snapshot: bytes | None,
     ) -> LogInstaller:
-        """Prepare, beside the log, to replace it by a copy."""
+        """Begin a snapshot install. The copy is built next to the current log."""
         ...
 
     def log_state(self, end: Offset) -> bytes:
-        """Serialized state (term table, producers) of the prefix [0, end) for an install; `end`
-        is `start.end`."""
+        """Return the serialized term table and producer state of the prefix [0, end).
+
+        A snapshot install sends this state. `end` must be `start.end`.
+        """
         ...
 
 
 class LogInstaller(Protocol):
-    """A copy of a log that is being received."""
+    """Stores the copy of a log that a snapshot install delivers."""
 
     @property
     def end(self) -> LogPosition:
-        """Where what came so far ends."""
+        """The end of the entries received so far."""
         ...
 
     async def write(self, frames: bytes) -> None:
-        """Take whole frames that connect to what came before; checked. Raises LogCorrupt."""
+        """Validate and store whole frames that begin at `end`. Raises LogCorrupt."""
         ...
 
     async def finish(self) -> None:
-        """Fsync, rename, fsync the directory, journal `Installed`; when it returns the copy is
-        the log, durably, and ReplicaLog's properties show it."""
+        """Durably replace the log with the copy.
+
+        The steps are: fsync, rename, fsync the directory, and write `Installed` to the journal.
+        When the call returns, the properties of ReplicaLog describe the new log.
+        """
         ...
 
     async def abort(self) -> None:
-        """Remove what came."""
+        """Delete the partial copy."""
         ...
 
 
 class LogListener(Protocol):
-    """Hears of completions; called on the event loop."""
+    """Receives write completions and failures from the storage, on the event loop."""
 
     def writes_completed(self, completed: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        """For each group the newest write that is durable."""
+        """Handle completed writes. `completed` has the newest durable write of each group."""
         ...
 
     def storage_failed(self, error: Exception) -> None:
-        """The disk failed; nothing will complete any more."""
+        """Handle a disk failure. No write completes after this call."""
         ...
 
 
 class LogStore(Protocol):
-    """All logs of a node."""
+    """Stores the logs of all groups of a node."""
 
     async def start(self, listener: LogListener) -> None:
-        """Recover: afterwards `logs` holds every group that was created here."""
+        """Recover the logs. Afterwards `logs` contains every group created on this node."""
         ...
 
     @property
     def logs(self) -> dict[GroupId, ReplicaLog]:
-        """By group."""
+        """The log of each group."""
         ...
 
     @property
     def durable_lsn(self) -> int:
-        """Counts what the node made durable over the life of its data directory: whatever its
-        replicas promised is at or below. 0: it does not count."""
+        """The newest durable log sequence number, counted over the life of the data directory.
+
+        Every vote and acknowledgement of the node's replicas is at or below it. It is 0 if the
+        store has no such counter.
+        """
         ...
 
     @property
     def heard(self) -> dict[NodeId, HeardJournal]:
-        """What other nodes said of theirs. Kept with the logs, now and then and at a clean stop."""
+        """The journal positions that other nodes reported.
+
+        They are saved with the logs, periodically and at a clean stop.
+        """
         ...
 
     def outdated(self, heard_lsn: int) -> None:
-        """Another node heard of that LSN, which is not what is here: let the next start know that
-        all promises may be forgotten."""
+        """Mark the data directory as an old copy, because a peer saw an LSN that is not stored
+        here.
+
+        The next start then assumes that any vote or acknowledgement may have been lost.
+        """
         ...
 
     async def create(self, creation: GroupCreation) -> ReplicaLog:
-        """Journal the creation; durable when it returns. The same creation twice is no error."""
+        """Create a log, and return when its creation is durable. The call is idempotent."""
         ...
 
     async def delete(self, group_id: GroupId) -> None:
-        """Journal the deletion, then remove the files. An unknown group is no error."""
+        """Journal the deletion, then remove the files. An unknown group is ignored."""
         ...
 
     async def stop(self) -> None:
-        """Flush everything, mark the stop as clean."""
+        """Flush all writes and record a clean shutdown."""
         ...

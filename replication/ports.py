@@ -1,11 +1,11 @@
-"""The four ports: everything that touches the world goes through one of them.
+"""The four ports through which a node reaches the outside world: Clock, Disk, Network and Random.
 
-Real ones live in `streamlog/adapters/` (asyncio, threads, gRPC); simulated ones in
-`jepsen_like/sim/`. Node code may use asyncio's own primitives (futures, queues, `sleep`,
-`call_later`): the simulator's loop gives them virtual time. It never touches a thread, an
-executor, a socket, a wall clock or a random source except through these.
+The real implementations are in `streamlog/adapters/`, and use asyncio, threads and gRPC. The
+simulated ones are in `jepsen_like/sim/`. Node code may use asyncio's own primitives (futures,
+queues, `sleep`, `call_later`), because the simulator's loop runs them in virtual time. It must not
+use a thread, an executor, a socket, a wall clock or a random source except through a port.
 
-Rejected: one port per class. Four are few enough to simulate whole.
+There are four ports, and not one per class, because four are few enough to simulate completely.
 """
 
 from __future__ import annotations
@@ -22,60 +22,64 @@ class Clock(Protocol):
     """Time as this node sees it."""
 
     def monotonic_ms(self) -> float:
-        """Milliseconds that never go back; the loop's own time."""
+        """Return the event loop's time in milliseconds. It never decreases."""
         ...
 
     def wall_ms(self) -> int:
-        """Unix milliseconds; may jump. For timestamps only, never for decisions."""
+        """Return Unix time in milliseconds. It may jump: use it for timestamps, never for
+        decisions.
+        """
         ...
 
 
 class MachineClock(Clock, Protocol):
-    """The clock of the machine itself, which may be wrong; see `replication.cluster_clock`."""
+    """The machine's own clock, which may be wrong. See `replication.cluster_clock`."""
 
     def elapsed_ms(self) -> float:
-        """Milliseconds since some moment, those in which the machine was suspended included; they
-        never go back, and no one can set them."""
+        """Return the milliseconds since an arbitrary moment, including time spent suspended.
+
+        The value never decreases and cannot be set.
+        """
         ...
 
 
 class Random(Protocol):
-    """Randomness; `random.Random` fits."""
+    """A source of random numbers. `random.Random` implements this protocol."""
 
     def random(self) -> float:
-        """Uniform in [0, 1)."""
+        """Return a uniformly distributed number in [0, 1)."""
         ...
 
     def getrandbits(self, k: int, /) -> int:
-        """Uniform in [0, 2^k)."""
+        """Return a uniformly distributed integer in [0, 2^k)."""
         ...
 
 
 class File(Protocol):
-    """One open file. Operations of one file are carried out in the order of the calls.
+    """An open file. Operations on one file run in the order of the calls.
 
-    Every failure raises OSError. After a failed `sync` or durable write the file must not be
-    used again: the caller stops serving what it holds.
+    Every failure raises OSError. After a failed `sync` or durable write, the file must not be used
+    again, and the caller must stop serving its contents.
     """
 
     @property
     def path(self) -> str:
-        """As it was opened."""
+        """The path with which the file was opened."""
         ...
 
     def read_nowait(self, offset: int, length: int) -> bytes | None:
-        """Bytes that are at hand without waiting; None when the disk would be asked.
+        """Read without blocking, or return None if the read would have to wait for the disk.
 
-        Fewer than `length` only at the end of the file.
+        The result is shorter than `length` only at the end of the file.
         """
         ...
 
     async def read(self, offset: int, length: int) -> bytes:
-        """Bytes from `offset`; fewer than `length` only at the end of the file."""
+        """Read from `offset`. The result is shorter than `length` only at the end of the file."""
         ...
 
     async def write(self, offset: int, buffers: Sequence[bytes]) -> None:
-        """Write all the buffers one after the other, into the page cache."""
+        """Write all the buffers consecutively into the page cache."""
         ...
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
@@ -86,19 +90,19 @@ class File(Protocol):
         ...
 
     async def sync(self) -> None:
-        """fdatasync: what was written, and the file's size, are on the disk."""
+        """Make the written data and the file's size durable (fdatasync)."""
         ...
 
     async def truncate(self, size: int) -> None:
-        """Cut or extend to `size` bytes; all of them have their place on the disk then."""
+        """Shrink or extend the file to `size` bytes, and allocate disk space for all of them."""
         ...
 
     async def size(self) -> int:
-        """Bytes in the file."""
+        """Return the file's size in bytes."""
         ...
 
     async def close(self) -> None:
-        """Give the descriptor back; waits for operations under way."""
+        """Wait for running operations, then close the descriptor."""
         ...
 
 
@@ -112,18 +116,18 @@ class Disk(Protocol):
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
     ) -> File:
-        """Open a file; `create` makes it and fails when it exists.
+        """Open a file. With `create`, create it and fail if it already exists.
 
-        `journal` gives the file's writes a thread of their own, shared by all journal files.
+        With `journal`, the file's writes run on a dedicated thread that all journal files share.
         """
         ...
 
     async def list_directory(self, path: str) -> Sequence[str]:
-        """Names in a directory, sorted; empty when there is no such directory."""
+        """Return the sorted names in a directory, or nothing if the directory does not exist."""
         ...
 
     async def make_directory(self, path: str) -> None:
-        """Make a directory and its parents; nothing happens when it exists."""
+        """Create a directory and its parents, unless it already exists."""
         ...
 
     async def rename(self, source: str, target: str) -> None:
@@ -135,7 +139,7 @@ class Disk(Protocol):
         ...
 
     async def remove_tree(self, path: str) -> None:
-        """Remove a directory with all it holds; nothing happens when there is none."""
+        """Remove a directory and its contents, if it exists."""
         ...
 
     async def sync_directory(self, path: str) -> None:
@@ -143,11 +147,11 @@ class Disk(Protocol):
         ...
 
     async def free_bytes(self) -> int:
-        """Space left for this process."""
+        """Return the disk space that is available to this process."""
         ...
 
     async def lock(self) -> None:
-        """Take the data directory for this process; OSError(EAGAIN) when another has it."""
+        """Lock the data directory. Raises OSError(EAGAIN) if another process holds the lock."""
         ...
 
 
@@ -176,8 +180,8 @@ class StatusCode(IntEnum):
 class CallFailed(Exception):
     """A call ended with a status other than OK.
 
-    A handler raises it to end a call so; a caller gets it. `details` is a serialized
-    google.rpc.Status (the `grpc-status-details-bin` trailer), or empty.
+    A handler raises it to end a call with that status, and the caller receives it. `details` is a
+    serialized google.rpc.Status (the `grpc-status-details-bin` trailer), or empty.
     """
 
     def __init__(self, code: StatusCode, message: str, details: bytes = b"") -> None:
@@ -186,7 +190,7 @@ class CallFailed(Exception):
 
 
 class PrincipalKind(StrEnum):
-    """What a caller proved to be."""
+    """The kind of identity with which a caller authenticated."""
 
     ANONYMOUS = "anonymous"
     USER = "user"
@@ -195,11 +199,11 @@ class PrincipalKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """Who calls."""
+    """The identity of a caller."""
 
     kind: PrincipalKind
     name: str = ""
-    """Of a user; of a node its id, if its certificate says it."""
+    """The user's name, or the node's id if its certificate contains one."""
 
     @property
     def user(self) -> str:
@@ -214,39 +218,43 @@ ANONYMOUS = Principal(PrincipalKind.ANONYMOUS)
 
 
 class Permit:
-    """What a call may do with the topics or groups that its handler finds one by one, each given by
-    name, a topic also by id. This one allows everything."""
+    """Authorizes a call for each topic or consumer group that its handler finds while it runs.
+
+    A resource is identified by its name, and a topic also by its id. This base class allows
+    everything.
+    """
 
     def allows(self, resource: str | int) -> bool:
-        """For lists, which leave out the rest."""
+        """Return whether access is allowed. Listings use this to omit the other resources."""
         return True
 
     def require(self, resource: str | int) -> None:
-        """Raises the error that the caller shall get unless it may."""
+        """Raise the error that the caller should receive, unless access is allowed."""
 
     def watch(self, changed: Callable[[], None]) -> None:
-        """While a stream lasts, call back when the answers may be others."""
+        """Call `changed` whenever the permissions may have changed, until the stream ends."""
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """What is known of a call before its first message."""
+    """The metadata of a call, which is available before its first message."""
 
     method: str
-    """ "/package.Service/Method"."""
+    """The full method name, in the form `/package.Service/Method`."""
     principal: Principal
-    """The network says who it is by the connection: a node, or the user that a client certificate
-    names. Handlers get who it is after `authorization` was verified."""
+    """The caller. The network sets it from the connection: a node, or the user that a client
+    certificate names. Handlers see the identity after `authorization` has been verified.
+    """
     listener: str
-    """Name of the listener that it came by."""
+    """The name of the listener that received the call."""
     peer: str
     """Address of the caller, for logs."""
     client_id: str = ""
-    """What the application calls itself; anybody may say anything."""
+    """The name that the application gives itself. It is not verified."""
     deadline_ms: float | None = None
-    """When its caller stops waiting, by the monotonic clock here; None: it did not say."""
+    """The caller's deadline on the local monotonic clock, or None if it has set none."""
     authorization: str = field(default="", repr=False)
-    """The metadata of that name: "Bearer …"."""
+    """The value of the `authorization` metadata, in the form `Bearer …`."""
     permit: Permit = Permit()
 
 
@@ -255,32 +263,33 @@ class ServerStream(Protocol):
 
     @property
     def call(self) -> Call:
-        """Which call it is, and who makes it."""
+        """The metadata of the call, including the caller."""
         ...
 
     async def receive(self) -> bytes | None:
-        """The next message; None when the client has no more. Raises CallFailed when it broke.
+        """Return the next message, or None if the client has finished sending.
 
-        A cancelled wait gives the call up: a message may be lost with it.
+        Raises CallFailed if the stream broke. Cancelling the wait abandons the call and may lose a
+        message.
         """
         ...
 
     async def send(self, message: bytes) -> None:
-        """Send; returns when the transport has taken it (flow control). One sender at a time."""
+        """Send a message, waiting for flow control. Only one task may send at a time."""
         ...
 
 
 @runtime_checkable
 class FramedStream(ServerStream, Protocol):
-    """A stream whose handler bounds the messages itself: it peeks before each `receive`."""
+    """A stream whose handler limits the message size itself, by peeking before each `receive`."""
 
     @property
     def is_closed(self) -> bool:
-        """The client has gone. What it sent before can still be read."""
+        """Whether the client has disconnected. Messages that it sent earlier can still be read."""
         ...
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
-        """Length and first `count` bytes of the next message, before the rest is read."""
+        """Return the length and first `count` bytes of the next message, leaving it unread."""
         ...
 
     def claim(self, user: str) -> bool:
@@ -293,60 +302,65 @@ class FramedStream(ServerStream, Protocol):
 
 UnaryHandler = Callable[[Call, bytes], Awaitable[bytes]]
 StreamHandler = Callable[[ServerStream], Awaitable[None]]
-"""Returning ends the call with OK, raising CallFailed with its status; a call that the client
-gives up is cancelled (asyncio.CancelledError)."""
+"""Handles a streaming call. Returning ends the call with OK, and raising CallFailed ends it with
+that status. The handler is cancelled (asyncio.CancelledError) if the client abandons the call.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """Handlers by method name of one gRPC service, e.g. "streamlog.v1.LogService"."""
+    """The handlers of one gRPC service, such as "streamlog.v1.LogService", by method name."""
 
     name: str
     unary: Mapping[str, UnaryHandler]
     streams: Mapping[str, StreamHandler]
     nodes_only: bool = False
-    """Clients do not find it."""
+    """Whether the service is hidden from clients."""
     admit: Callable[[Call], Awaitable[str]] | None = None
-    """Where callers must log in: a listener for clients asks it before it reads a message of the call.
-    It returns the caller's name, or "" if the method is for anybody, and it raises CallFailed.
-    It only serves the listener's limits: handlers refuse callers by themselves."""
+    """Authenticates a call where logins are required.
+
+    A client listener calls it before reading any message of the call. It returns the caller's name,
+    or "" if the method is public, and otherwise raises CallFailed. The result is used only for the
+    listener's limits. Handlers do their own access checks.
+    """
 
 
 class ClientStream(Protocol):
     """The client's side of one streaming call."""
 
     async def send(self, message: bytes) -> None:
-        """Send; returns when the transport has taken it (flow control). One sender at a time.
+        """Send a message and wait until flow control accepts it.
 
-        Cancelling it gives the call up.
+        Only one task may send at a time. Cancelling the wait abandons the call.
         """
         ...
 
     async def receive(self) -> bytes | None:
-        """The next message; None when the server ended with OK. Raises CallFailed otherwise.
+        """Return the next message, or None if the server ended the call with OK.
 
-        A cancelled wait gives the call up: a message may be lost with it.
+        Raises CallFailed for any other status. Cancelling the wait abandons the call and may lose a
+        message.
         """
         ...
 
     async def done_sending(self) -> None:
-        """Half-close: no more messages from here."""
+        """Half-close the stream. This side sends no more messages."""
         ...
 
     def cancel(self) -> None:
-        """Give the call up."""
+        """Cancel the call."""
         ...
 
 
 class Channel(Protocol):
-    """A connection to one address; connects lazily, and again after a loss."""
+    """A connection to one address. It connects on first use and reconnects after a failure."""
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         """Call "/package.Service/Method". Raises CallFailed."""
         ...
 
     def stream(self, method: str) -> ClientStream:
-        """Open a call; a failure to connect shows in the first send or receive."""
+        """Open a streaming call. A connection failure is raised by the first send or receive."""
         ...
 
     async def close(self) -> None:
@@ -359,40 +373,52 @@ class Listener(Protocol):
 
     @property
     def address(self) -> str:
-        """host:port that was bound, with the port the system chose for port 0."""
+        """The bound host:port. If port 0 was requested, it has the port that the system chose."""
         ...
 
     async def close(self, grace_ms: float) -> None:
-        """Take no new calls; cancel those that outlast the grace."""
+        """Stop accepting calls, and cancel those that are still running after `grace_ms`."""
         ...
 
 
 class Network(Protocol):
-    """Calls between nodes, unary and streams of bytes messages; and the gRPC server for clients."""
+    """Carries unary and streaming calls of byte messages between nodes, and serves gRPC clients."""
 
     async def listen(
         self, address: str, services: Sequence[Service], name: str = "clients"
     ) -> Listener:
-        """Bind and serve. Other nodes call the listener of the default name, clients any.
-        OSError(EADDRINUSE) when the port is taken."""
+        """Bind the address and serve the services on it.
+
+        Other nodes call the listener with the default name. Clients may call any listener. Raises
+        OSError(EADDRINUSE) if the port is in use.
+        """
         ...
 
     def connect(self, address: str, node_id: int | None = None) -> Channel:
-        """A channel; nothing is sent yet. With `node_id`, a certificate there must be that node's."""
+        """Return a channel without connecting yet.
+
+        If `node_id` is given, a certificate that the server presents must belong to that node.
+        """
         ...
 
 
 class Worker:
-    """Computes what would hold up the loop. This one does it in place, as the simulator needs."""
+    """Runs computations that would block the event loop.
+
+    This base class runs them inline, as the simulator requires.
+    """
 
     async def run(self, work: Callable[[], ResultT]) -> ResultT:
-        """`work` shares nothing that changes. It may go on after the wait was cancelled."""
+        """Run `work` and return its result.
+
+        `work` must not share mutable state. It may keep running after the wait is cancelled.
+        """
         return work()
 
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """All of the world that a node sees."""
+    """A node's only access to the outside world."""
 
     clock: MachineClock
     disk: Disk

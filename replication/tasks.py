@@ -1,7 +1,7 @@
-"""An owner of tasks: keeps them, hears of their failures, ends them in order.
+"""Keeps a component's tasks, reports their failures, and cancels them in a fixed order.
 
-The standard TaskGroup cancels in address order, which would make a simulated run depend on the
-allocator; this one uses the order of starting.
+The standard TaskGroup cancels tasks in the order of their memory addresses, which would make a
+simulated run depend on the allocator. TaskOwner cancels them in the order in which they started.
 """
 
 from __future__ import annotations
@@ -13,17 +13,20 @@ from replication.background import is_defect, report_defect
 
 
 class TaskOwner:
-    """Tasks that live as long as their owner, or shorter.
+    """A set of tasks that do not outlive their owner.
 
-    Invariant: a task is held until it ended; an exception other than cancellation reaches
+    Invariant: a task is held until it has ended. Any exception other than cancellation is passed to
     `on_failure`. If it is a defect, it also ends the node (see `replication.background`).
     """
 
     def __init__(
         self, on_failure: Callable[[BaseException], None], *, handles_defects: bool = False
     ) -> None:
-        """Set `handles_defects` if `on_failure` ends the node itself, or if the tasks serve a single
-        client, whose failure must not end the node."""
+        """Create an owner without tasks.
+
+        Set `handles_defects` if `on_failure` ends the node itself, or if the tasks serve a single
+        client, whose failure must not end the node.
+        """
         self._on_failure, self._handles_defects = on_failure, handles_defects
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._stopped = False
@@ -32,7 +35,7 @@ class TaskOwner:
         return len(self._tasks)
 
     def start(self, work: Coroutine[object, object, None], name: str) -> asyncio.Task[None] | None:
-        """Run `work` as a task; None (and nothing runs) when the owner was stopped."""
+        """Run `work` as a task. If the owner has stopped, run nothing and return None."""
         if self._stopped:
             work.close()
             return None
@@ -51,7 +54,7 @@ class TaskOwner:
                     report_defect(error, task.get_name())
 
     async def stop(self) -> None:
-        """Cancel all, oldest first, and wait until each has ended."""
+        """Cancel all tasks, oldest first, and wait until each has ended."""
         self._stopped = True
         tasks = list(self._tasks)
         for task in tasks:
@@ -61,13 +64,13 @@ class TaskOwner:
 
 
 async def settled(task: asyncio.Task[None]) -> None:
-    """Wait for a task that was cancelled or failed; its outcome goes to its owner."""
+    """Wait until a task has ended, without raising. Its owner receives any exception."""
     if not task.done():
         await asyncio.wait([task])
 
 
 async def end(task: asyncio.Task[None] | None) -> None:
-    """Cancel a task and wait for its end."""
+    """Cancel a task and wait until it has ended."""
     if task is not None:
         task.cancel()
         await settled(task)

@@ -1,7 +1,7 @@
-"""The words of replication: identities, positions and memberships.
+"""The basic types of replication: identifiers, log positions and configurations.
 
-Offsets are positions in one group's log. A batch (one Raft entry) takes one offset for each of
-its records, so ends are exclusive everywhere: an empty log that starts at 0 ends at 0.
+An offset is a position in one group's log. A batch is one Raft entry and occupies one offset per
+record. Ends are exclusive everywhere, so an empty log that starts at 0 also ends at 0.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ Offset = NewType("Offset", int)
 """A position in a group's log, from 0."""
 
 WriteSequence = NewType("WriteSequence", int)
-"""Counts the writes of one group's log since the process started, from 1.
+"""The number of a write to one group's log. It counts from 1 after each start of the process.
 
-Durability is a prefix: when n is durable, so is every write below it.
+Writes become durable in order: when write n is durable, so is every earlier write.
 """
 
 DirectoryId = NewType("DirectoryId", int)
-"""Identity of a data directory: 128 random bits, made when the directory was formatted."""
+"""The identity of a data directory: 128 random bits, generated when it is formatted."""
 
 METADATA_GROUP = GroupId(0)
 NO_TERM = Term(0)
@@ -44,28 +44,31 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True, order_default=True)
 def value_object(cls: type[T]) -> type[T]:
-    """A dataclass that is frozen for the type checker only, for what is made for each batch: one
-    that is frozen at run time takes three times as long to make."""
+    """Make `cls` a dataclass that only the type checker treats as frozen.
+
+    Use it for objects that are created for every batch. A dataclass that is frozen at run time
+    takes three times as long to construct.
+    """
     return dataclass(slots=True, order=True, unsafe_hash=True)(cls)
 
 
 @value_object
 class LogPosition:
-    """The end of a prefix of a log, ordered as Raft's election restriction orders logs.
+    """The end of a log prefix. Positions compare as logs do in Raft's election restriction.
 
-    Invariant: two logs of one group that hold an entry ending at the same position are equal up
-    to there (log matching).
+    Invariant (log matching): if two logs of one group have an entry that ends at the same position,
+    they are identical up to that position.
     """
 
     term: Term
-    """Term of the last entry below `end`; 0 for an empty log."""
+    """The term of the last entry below `end`, or 0 for an empty log."""
     end: Offset
-    """Exclusive."""
+    """The exclusive end offset."""
 
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """What a replica must never forget: fsynced before any reply that depends on it."""
+    """A replica's term and vote. They are fsynced before any reply that depends on them."""
 
     term: Term
     vote: ReplicaId | None
@@ -73,7 +76,7 @@ class HardState:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Replica:
-    """A replica and the place that holds it."""
+    """A member of a group, with the node and the data directory that store its log."""
 
     replica_id: ReplicaId
     node_id: NodeId
@@ -82,37 +85,39 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The members of a group; joint while `old_voters` is not empty (Raft thesis section 4.3).
+    """A group's configuration. It is joint while `old_voters` is not empty (thesis section 4.3).
 
-    Invariant: tuples are sorted by replica id, and a replica is a voter or a learner, not both
-    (an old voter may be a learner of the new configuration).
+    Invariant: the tuples are sorted by replica id, and no replica is both a voter and a learner. An
+    old voter may be a learner of the new configuration.
     """
 
     voters: tuple[Replica, ...]
     old_voters: tuple[Replica, ...] = ()
     learners: tuple[Replica, ...] = ()
     version: int = 0
-    """Of the request that this configuration serves, as its owner counts them: a leader that knows
-    only an older one can not undo what a newer one led to."""
+    """The version of the request that this configuration implements, as numbered by the requester.
+
+    It prevents a leader that knows only an older request from undoing a newer one.
+    """
 
     @property
     def joint(self) -> bool:
-        """Two configurations are in force; decisions need a majority of each."""
+        """Whether two configurations are in effect, so that decisions need a majority of each."""
         return bool(self.old_voters)
 
     def replicas(self) -> tuple[Replica, ...]:
-        """All members once, by replica id."""
+        """Return every member once, sorted by replica id."""
         if not self.learners and not self.old_voters:
             return self.voters
         every = {r.replica_id: r for r in (*self.learners, *self.old_voters, *self.voters)}
         return tuple(every[key] for key in sorted(every))
 
     def is_voter(self, replica_id: ReplicaId) -> bool:
-        """The replica votes in at least one of the configurations in force."""
+        """Return whether the replica is a voter in the new or the old configuration."""
         return replica_id in [r.replica_id for r in self.voters + self.old_voters]
 
     def find(self, replica_id: ReplicaId) -> Replica | None:
-        """The member of that id, or None."""
+        """Return the member with this id, or None."""
         for replica in (*self.voters, *self.old_voters, *self.learners):
             if replica.replica_id == replica_id:
                 return replica
@@ -121,7 +126,7 @@ class Membership:
 
 @lru_cache(SHARED_REPLICAS_MAX)
 def shared_replica(replica_id: ReplicaId, node_id: NodeId, directory_id: DirectoryId) -> Replica:
-    """Equal ones are one object: there are few, and many partitions that have them."""
+    """Return an interned Replica. There are few distinct values, and many partitions share them."""
     return Replica(replica_id, node_id, directory_id)
 
 
@@ -131,7 +136,7 @@ def sorted_membership(
     learners: tuple[Replica, ...],
     version: int,
 ) -> Membership:
-    """From replicas in any order."""
+    """Build a Membership from replicas in any order."""
     return Membership(
         tuple(sorted(voters)), tuple(sorted(old_voters)), tuple(sorted(learners)), version
     )
@@ -139,14 +144,14 @@ def sorted_membership(
 
 @dataclass(frozen=True, slots=True)
 class HeardJournal:
-    """How far a node's journal was durable, as the node said last.
+    """The durable position of another node's journal, as that node last reported it.
 
-    Votes and acknowledgements are told when they are durable, so a data directory whose journal
-    ends before has forgotten some: it is an old copy.
+    Votes and acknowledgements are sent only once they are durable. A data directory whose journal
+    ends before this position has therefore lost some of them, and is an old copy.
     """
 
     boot_id: int
-    """Of the process that said so; 0: nothing was heard."""
+    """The boot id of the reporting process, or 0 if no report was received."""
     lsn: int
 
 
@@ -155,26 +160,28 @@ NOTHING_HEARD = HeardJournal(0, 0)
 
 @dataclass(frozen=True, slots=True)
 class GroupCreation:
-    """What a replica is created with: journalled once, before the replica's first vote."""
+    """The parameters of a new replica. They are journalled once, before its first vote."""
 
     group_id: GroupId
     membership: Membership
     local_replica_id: ReplicaId
     kind: str
-    """What is built on the log: "metadata" or "partition"."""
+    """The purpose of the log: "metadata" or "partition"."""
     topic_id: int = 0
     partition: int = 0
     freed_by_snapshots: bool = False
-    """Snapshots of what is built on the log free it, on each replica for itself: it may begin
-    anywhere up to the newest one's end, and without that is not whole. The log of records begins
-    where the group has agreed to."""
+    """Whether each replica compacts its own log behind the snapshots of its state machine.
+
+    Such a log may begin anywhere up to the end of the newest snapshot, and is incomplete without
+    that snapshot. In contrast, a log of records begins at an offset that the group has agreed on.
+    """
 
 
 @value_object
 class EntryMeta:
-    """What replication needs to know of one entry; its bytes stay with the log.
+    """The metadata that replication needs about one entry. The entry's bytes stay in the log.
 
-    `membership` and `log_start` are set for the control entries of that kind.
+    `membership` and `log_start` are set only for control entries of the respective kind.
     """
 
     base: Offset
@@ -187,10 +194,10 @@ class EntryMeta:
 
 
 def halves(identity: int) -> tuple[int, int]:
-    """A 128-bit identity as high and low half: as messages and files have it."""
+    """Split a 128-bit id into its high and low 64 bits, as messages and files store it."""
     return identity >> 64, identity & (1 << 64) - 1
 
 
 def whole(high: int, low: int) -> int:
-    """The inverse of `halves`."""
+    """Join the high and low 64 bits of a 128-bit id. This is the inverse of `halves`."""
     return high << 64 | low

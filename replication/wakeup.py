@@ -1,4 +1,4 @@
-"""Wakes the one task that works off a queue."""
+"""A cheap way to wake the single task that drains a queue."""
 
 from __future__ import annotations
 
@@ -6,8 +6,12 @@ import asyncio
 
 
 class Wakeup:
-    """For hot paths, in the place of an `asyncio.Event`, which asks for the running loop at each wait
-    (a system call in Python 3.11). It remembers nothing: wait only after finding the queue empty."""
+    """A replacement for `asyncio.Event` on hot paths.
+
+    `asyncio.Event` looks up the running loop at each wait, which is a system call in Python 3.11.
+    Unlike an event, a Wakeup does not remember a notification. Wait only after finding the queue
+    empty.
+    """
 
     __slots__ = ("_waiter",)
 
@@ -15,7 +19,7 @@ class Wakeup:
         self._waiter: asyncio.Future[None] | None = None
 
     def wait(self) -> asyncio.Future[None]:
-        """Done at the next `notify`."""
+        """Return a future that the next `notify` completes."""
         last = self._waiter
         loop = asyncio.get_running_loop() if last is None else last.get_loop()
         self._waiter = loop.create_future()

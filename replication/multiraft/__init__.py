@@ -1,4 +1,4 @@
-"""Drives many Raft groups on one node: carries out the core's effects over storage and transport."""
+"""Drives the Raft groups of one node, and carries out their effects on storage and transport."""
 
 from replication.multiraft.host import MultiRaft
 from replication.multiraft.settings import ReplicationSettings, SettingOutOfRange

@@ -1,4 +1,4 @@
-"""Node-wide bounds on bytes in memory: proposed and not committed, received and not fsynced."""
+"""Node-wide limits on memory: uncommitted proposals, and received entries that are not fsynced."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from replication.errors import Overloaded
 
 
 class NodeBudget:
-    """Counts bytes of all groups.
+    """Counts the uncommitted and the unsynced bytes of all groups of a node.
 
-    Invariant: both counts are sums over the groups' own, and never negative.
+    Invariant: each count is the sum of the groups' own counts, and is never negative.
     """
 
     def __init__(self, uncommitted_max: int, unsynced_max: int) -> None:
@@ -22,25 +22,25 @@ class NodeBudget:
         self._room.set()
 
     def check_proposal(self, size_bytes: int) -> None:
-        """Raises Overloaded when the node holds too many uncommitted bytes."""
+        """Raise Overloaded if the node holds too many uncommitted bytes for this proposal."""
         if self.uncommitted_bytes and self.uncommitted_bytes + size_bytes > self.uncommitted_max:
             raise Overloaded(
                 "the node's uncommitted bytes", self.uncommitted_bytes, self.uncommitted_max
             )
 
     def received(self, size_bytes: int) -> None:
-        """Bytes were appended for a leader."""
+        """Count bytes that were received from a leader and appended."""
         self.unsynced_bytes += size_bytes
         if self.unsynced_bytes > self.unsynced_max:
             self._room.clear()
 
     def synced(self, size_bytes: int) -> None:
-        """They are on the disk, or the group is gone."""
+        """Release bytes that were fsynced, or whose group has stopped."""
         self.unsynced_bytes -= size_bytes
         if self.unsynced_bytes <= self.unsynced_max:
             self._room.set()
 
     async def room(self) -> None:
-        """Returns when more may be received."""
+        """Wait until the node may receive more entries."""
         if not self._room.is_set():
             await self._room.wait()

@@ -1,4 +1,4 @@
-"""What the groups of a node share."""
+"""The components that all groups of a node share, and the view that helpers have of a replica."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from replication.types import GroupCreation, GroupId, Membership, NodeId, Offset
 
 @dataclass(slots=True)
 class NodeContext:
-    """The node's parts, for its groups; owned and stopped by the host."""
+    """The shared components that each group uses. The host owns and stops them."""
 
     identity: NodeIdentity
     settings: ReplicationSettings
@@ -52,20 +52,22 @@ class NodeContext:
     begin_install: Callable[[GroupId, ReplicaId], None]
     members_changed: Callable[[GroupId, Membership], None]
     group_failed: Callable[[GroupId, Exception], None]
-    """A bug or a damaged log: the group stopped."""
+    """Called when a group stops because of a bug or a damaged log."""
     stepped: Callable[[Event], None] | None = None
-    """Called for each event that a replica steps; tests count with it."""
+    """Called for each event that a replica steps. Tests use it to count events."""
     disk_stalled: bool = False
-    """A write waits longer than the election timeout: lead nothing, campaign for nothing."""
+    """Whether a write has been pending for longer than the election timeout.
+
+    The node must neither lead nor campaign while this is set.
+    """
 
     @property
     def node_id(self) -> NodeId:
-        """This node."""
         return self.identity.node_id
 
 
 class DrivenReplica(Protocol):
-    """One replica, as those see it who do a part of its work."""
+    """The interface of a replica for the helpers that do part of its work, such as EntrySender."""
 
     node: NodeContext
     log: ReplicaLog
@@ -83,17 +85,17 @@ class DrivenReplica(Protocol):
 
     @property
     def leader(self) -> NodeId | None:
-        """Node that leads, as far as is known."""
+        """The leader's node, if it is known."""
         ...
 
     def step(self, event: Event) -> None:
-        """Step the core, and carry out what it wants."""
+        """Step the core and carry out its effects."""
         ...
 
     def leads(self, term: Term) -> bool:
-        """Still, after a wait."""
+        """Return whether this replica still leads in `term`. Check this after every wait."""
         ...
 
     def node_of(self, replica_id: ReplicaId) -> NodeId | None:
-        """Where a member is."""
+        """Return the node of a member, or None if the replica is not a member."""
         ...

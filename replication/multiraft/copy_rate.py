@@ -1,8 +1,8 @@
-"""How fast this node reads its disk for replicas that come in: so that moving partitions does not
-take the disk and the network from those who produce and consume.
+"""Throttles the data that this node sends to new replicas.
 
-It holds for what learners are behind, by copies of logs and by entries read from disk. Replicas
-that vote are never slowed down: the group waits for them.
+The throttle keeps partition moves from taking the disk and the network away from producers and
+consumers. It applies to learners that are catching up, whether through a snapshot install or
+through entries read from disk. Voters are never throttled, because the group waits for them.
 """
 
 from __future__ import annotations
@@ -13,24 +13,25 @@ from collections.abc import Callable
 from replication.ports import Clock
 
 _BURST_MS = 100.0
-"""What was not used for so long is lost: there are no bursts after a pause."""
+"""How long unused capacity is saved. This prevents a large burst after a pause."""
 
 
 class CopyRate:
-    """A pace in bytes/s that all copies of the node share.
+    """A rate limit in bytes per second that all copies from this node share.
 
-    Invariant: over any time t, no more than `rate * (t + _BURST_MS)` and one more piece are taken.
+    Invariant: in any interval t, at most `rate * (t + _BURST_MS)` bytes plus one chunk are
+    admitted.
     """
 
     def __init__(self, clock: Clock, bytes_per_second: Callable[[], int]) -> None:
-        """`bytes_per_second` is asked for again and again; 0: no bound."""
+        """Create the limiter. `bytes_per_second` is called at each use, and 0 means no limit."""
         self._clock, self._bytes_per_second = clock, bytes_per_second
         self._free_at_ms = 0.0
         self.copied_bytes = 0
-        """Since the start."""
+        """The total number of bytes copied since the node started."""
 
     async def take(self, size_bytes: int) -> None:
-        """Returns when so many bytes may go."""
+        """Wait until `size_bytes` may be sent."""
         self.copied_bytes += size_bytes
         rate = self._bytes_per_second()
         if not rate:

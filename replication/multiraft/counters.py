@@ -1,4 +1,4 @@
-"""What the groups of a node went through since its start; plain numbers for whoever watches."""
+"""Counters of replication events since the node started, for metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ class ReplicationCounters:
     """Sums over all groups of a node."""
 
     elections_started: int = 0
-    """By a timeout, or at a creation; one that a transfer asked for is not counted."""
+    """Elections started by a timeout or at a group's creation. Transfers are not counted."""
     elections_won: int = 0
     """Leaderships that began here, transfers included."""
     leaderships_lost: int = 0

@@ -1,4 +1,4 @@
-"""Who leads which group, of all the cluster's, as announced: unpersisted news."""
+"""An in-memory directory of the announced leaders of all groups in the cluster."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from replication.types import GroupId
 
 
 class LeaderDirectory:
-    """The newest announcement of each group.
+    """Keeps the newest leader announcement of each group.
 
-    Invariant: a group's term never falls; at most `groups_max` groups are held, and the one that
-    changed longest ago goes first.
+    Invariant: a group's term never decreases. At most `groups_max` groups are kept, and the one
+    that changed least recently is evicted first.
     """
 
     def __init__(self, groups_max: int) -> None:
@@ -19,7 +19,7 @@ class LeaderDirectory:
         self._leaders: dict[GroupId, KnownLeader] = {}
 
     def take(self, announcement: Announcement) -> None:
-        """Remember, unless something newer is known."""
+        """Record an announcement, unless one of the same or a later term is known."""
         known = self._leaders.get(announcement.group_id)
         if known is not None:
             if known.term >= announcement.term:
@@ -30,5 +30,5 @@ class LeaderDirectory:
         self._leaders[announcement.group_id] = KnownLeader(announcement.term, announcement.leader)
 
     def find(self, group_id: GroupId) -> KnownLeader | None:
-        """What was announced last."""
+        """Return the group's most recently announced leader, or None."""
         return self._leaders.get(group_id)

@@ -1,10 +1,10 @@
-"""When groups without a live leader try to elect one: one timer for all of them.
+"""Schedules the election timeouts of all groups of a node on a single timer.
 
-A group is in the schedule only while nobody is known to lead it or its leader is not (yet) kept
-alive by an agreed heartbeat; a healthy group is not, and costs nothing.
+A group is in the schedule only while it has no known leader, or while no agreed heartbeat set
+covers its leader (see `heartbeat_sets`). A healthy group is not in the schedule and costs nothing.
 
-After a node's death hundreds of groups fall due at once. They begin in slices, so that
-heartbeats and votes go between them, at `elections_per_second`.
+When a node fails, hundreds of elections become due at once. They start in small batches, at the
+rate `elections_per_second`, so that heartbeats and votes are handled between the batches.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ _SLICE_MS = 10.0
 
 
 class ElectionSchedule:
-    """Deadlines by group.
+    """The election deadline of each group that has one.
 
-    Invariant: every group in `_due` has an entry in the heap at or before its deadline, recorded
-    in `_queued`; entries that differ from `_queued` are stale.
+    Invariant: every group in `_due` has a heap entry at or before its deadline, and `_queued`
+    records that entry. Heap entries that differ from `_queued` are stale.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class ElectionSchedule:
         return group_id in self._due
 
     def set(self, group_id: GroupId, due_ms: float) -> None:
-        """Let the group's election begin at `due_ms` (monotonic), not before and not after."""
+        """Set the group's deadline to `due_ms` on the monotonic clock, replacing any other."""
         if self._stopped:
             return
         self._due[group_id] = due_ms
@@ -57,16 +57,16 @@ class ElectionSchedule:
             self._arm(due_ms)
 
     def postpone(self, group_id: GroupId, due_ms: float) -> None:
-        """Move a deadline that is set to a later time; costs a dictionary write."""
+        """Move an existing deadline to a later time. This costs only a dictionary write."""
         if self._due.get(group_id, due_ms) < due_ms:
             self._due[group_id] = due_ms
 
     def cancel(self, group_id: GroupId) -> None:
-        """The group needs no election."""
+        """Remove the group's deadline."""
         self._due.pop(group_id, None)
 
     def stop(self) -> None:
-        """Begin no more."""
+        """Cancel all deadlines and accept no new ones."""
         self._stopped = True
         self._due.clear()
         if self._timer is not None:

@@ -1,14 +1,15 @@
-"""A leader's entries on their way out: SendEntries carried out, and asked again when lost.
+"""Carries out a leader's SendEntries effects, and retries when messages are lost.
 
-Entries are read at once when they are at hand, else by a task that waits for the disk (a bounded
-number on the node). A learner that is behind the end of the log gets them at the pace of
-`copy_rate`, at hand or not: the network is everybody's. A full queue towards a peer is waited for; a
-stream that is down is told to the core as "nothing was there", and the peer is probed when the stream
-stands again.
+Entries that are in memory are read immediately. Otherwise a task waits for the disk, and the node
+limits the number of such reads. A learner that is behind the end of the log is always throttled by
+`copy_rate`, even for entries in memory, because the network is shared too.
 
-What was sent and not answered is watched by the node's retry round, so that a replica that was
-created late, or a message that was dropped, is asked again; a group whose peers answered
-everything, or are down, is in no round.
+If the queue to a peer is full, the sender waits for room. If the stream is down, the sender reports
+to the core that nothing was sent, and the peer is probed when the stream is up again.
+
+The node's retry round watches messages that have no response yet. A message is thus repeated if it
+was dropped, or if the peer's replica was created late. A group leaves the round when every peer has
+either responded to everything or is down.
 """
 
 from __future__ import annotations
@@ -23,25 +24,27 @@ from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.types import EntryMeta, LogPosition, NodeId, Offset, ReplicaId, Term
 
 _RECENT_ENTRIES = 32
-"""Entries at the end of the log whose sizes are remembered, to tell without parsing that a read
-reached the end."""
+"""The number of entries at the end of the log whose sizes are remembered.
+
+The sizes show, without parsing the frames, whether a read reached the end of the log.
+"""
 
 
 @dataclass(slots=True)
 class _Awaited:
-    """What a peer has yet to answer."""
+    """The messages to one peer that have no response yet."""
 
     end: Offset
     since_ms: float
     lost: bool = False
-    """It was not even sent: the stream was down."""
+    """Whether a message could not be sent at all, for example because the stream was down."""
 
 
 class EntrySender:
-    """Of one group, while it leads.
+    """Sends the entries of one group while this replica leads it.
 
-    Invariant: `_awaited` holds the peers with something unanswered; `_answering` those whose last
-    answer accepted (the core pipelines to them, so silence is given more time).
+    Invariant: `_awaited` holds the peers that owe a response. `_answering` holds the peers whose
+    last response was a success. The core pipelines to those, so they get a longer timeout.
     """
 
     __slots__ = ("_answering", "_awaited", "_group", "_parked", "_recent")
@@ -54,12 +57,12 @@ class EntrySender:
         self._recent: list[tuple[Offset, Offset, int]] = []
 
     def appended(self, entry: EntryMeta) -> None:
-        """An entry was appended at the end of the log."""
+        """Record an entry that was appended at the end of the log."""
         self._recent.append((entry.base, entry.end, entry.size_bytes))
         del self._recent[:-_RECENT_ENTRIES]
 
     def reset(self) -> None:
-        """Leadership began or ended."""
+        """Clear all state when leadership begins or ends."""
         self._awaited.clear()
         self._answering.clear()
         self._parked.clear()
@@ -82,15 +85,18 @@ class EntrySender:
             self._read_and_send(effect, node_id)
 
     def send_empty(self, message: AppendEntries, node_id: NodeId) -> None:
-        """A probe or news of the commit."""
+        """Send an AppendEntries without entries, as a probe or to report the commit offset."""
         awaited = self._await(message.to, message.previous.end)
         if not self._group.node.peers.appends_up(node_id):
             awaited.lost = True
         self._group.node.peers.send(node_id, self._group.group_id, message)
 
     def _postpone(self, effect: SendEntries) -> None:
-        """The peer can not be reached, or what it needs is damaged here and is being repaired: it
-        is asked again in a later round."""
+        """Defer a send to a later retry round.
+
+        Either the peer is unreachable, or the entries that it needs are damaged here and are being
+        repaired.
+        """
         self._await(effect.to, effect.previous.end).lost = True
         self._group.step(EntriesSent(effect.to, effect.previous, effect.previous, 0))
 
@@ -123,7 +129,7 @@ class EntrySender:
             self._send(effect, node_id, frames)
 
     def _is_copied_to(self, effect: SendEntries) -> bool:
-        """A learner lacks more than the entries that came in last."""
+        """Return whether the peer is a learner that lacks more than the most recent entries."""
         if self._recent and effect.previous.end >= self._recent[0][0]:
             return False
         return not self._group.membership.is_voter(effect.to)
@@ -169,7 +175,7 @@ class EntrySender:
         group.step(EntriesSent(effect.to, previous, last, len(frames)))
 
     def _position_after(self, previous: LogPosition, frames: bytes) -> LogPosition:
-        """The position after frames that were read from `previous` on."""
+        """Return the position at the end of `frames`, which were read starting at `previous`."""
         group = self._group
         size = 0
         for base, _, size_bytes in reversed(self._recent):
@@ -182,12 +188,12 @@ class EntrySender:
         return LogPosition(entries[-1].term, entries[-1].end)
 
     def _trimmed(self, effect: SendEntries) -> None:
-        """The log was trimmed above what the peer needs: the core shall know, and copy."""
+        """Notify the core that a peer needs deleted entries, so that it starts an install."""
         group = self._group
         group.step(LogReleased(group.log.start))
         group.step(EntriesSent(effect.to, effect.previous, effect.previous, 0))
 
-    # -- answers, and their absence ------------------------------------------------------------
+    # -- responses and retries -----------------------------------------------------------------
 
     def _await(self, peer: ReplicaId, end: Offset) -> _Awaited:
         group = self._group
@@ -200,8 +206,11 @@ class EntrySender:
         return awaited
 
     def answered(self, response: AppendEntriesResponse) -> None:
-        """A peer answered. A refusal leaves it awaited: it may be the answer to an earlier probe,
-        and the one that is on its way must not get lost without notice."""
+        """Record a peer's response.
+
+        After a rejection the peer still owes a response. The rejection may belong to an earlier
+        probe, and the loss of the probe that is now in flight must not go unnoticed.
+        """
         awaited = self._awaited.get(response.sender)
         if not response.accepted:
             self._answering.pop(response.sender, None)
@@ -215,23 +224,29 @@ class EntrySender:
             awaited.since_ms = self._group.node.clock.monotonic_ms()
 
     def stream_changed(self, node_id: NodeId) -> None:
-        """The append stream to a node broke, or stands again: what was unanswered is lost."""
+        """Treat unanswered messages to a node as lost when its append stream goes down or up."""
         group = self._group
         for peer in [*self._awaited, *(p for p in self._parked if p not in self._awaited)]:
             if group.node_of(peer) == node_id:
                 self._lose(peer)
 
     def peer_restarted(self, node_id: NodeId) -> None:
-        """The node began anew. Even a peer that had answered everything is probed: its new process
-        does not know the commit, and an idle group would not tell it."""
+        """Probe the replicas on a node that has restarted.
+
+        This includes peers that had responded to everything. The new process does not know the
+        commit offset, and an idle group would never send it.
+        """
         group = self._group
         for replica in group.membership.replicas():
             if replica.node_id == node_id:
                 self._lose(replica.replica_id)
 
     def retry(self, now_ms: float) -> bool:
-        """Ask again those who are silent though their nodes live; true while any is awaited whose
-        stream stands. The others are asked by `stream_changed`."""
+        """Probe the peers that have not responded in time although their streams are up.
+
+        Return whether any peer with a working stream owes a response. `stream_changed` handles the
+        other peers.
+        """
         group = self._group
         settings = group.node.settings
         again = False

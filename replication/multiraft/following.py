@@ -1,19 +1,18 @@
-"""When a replica that does not lead may stand for election, and whether its leader lives.
+"""Decides when a replica that does not lead starts an election, and whether its leader is alive.
 
-A replica follows quietly (no deadline, no callback) while its leader's node is heard in
-heartbeats that speak for the group. In every other state of a voter there is a deadline in the
-node's ElectionSchedule:
+A follower has no deadline and no callback while its leader's node sends heartbeats that cover the
+group. In every other state, a voter has a deadline in the node's ElectionSchedule:
 
-| state                                   | deadline, in election timeouts from now              |
+| state | deadline, in election timeouts from now |
 |---|---|
-| started, no leader known                | 0.3 to 0.6, and 0.3 more for each place in the order  |
-| leader known, its heartbeats not agreed | 1.0 to 1.5, moved on by AppendEntries                 |
-| voted, or saw a later term              | 0.5 to 1.0                                            |
-| candidate, pre-candidate                | 0.4 to 0.8                                            |
-| leader's node lapsed                    | 0.05 to 0.15, and 0.3 more for each place in the order|
+| just started, no leader known | 0.3 to 0.6, plus 0.3 per rank |
+| leader known, heartbeat set not agreed | 1.0 to 1.5, postponed by each AppendEntries |
+| voted, or saw a later term | 0.5 to 1.0 |
+| candidate or pre-candidate | 0.4 to 0.8 |
+| leader's node silent or restarted | 0.05 to 0.15, plus 0.3 per rank |
 
-The order is that of the voters, from the one after the lost leader on: the first has the field
-to itself, and leaders spread evenly when placement does.
+A voter's rank is its position in the list of voters, counted from the voter after the lost leader.
+The first voter thus campaigns without competition, and leaders are spread evenly if replicas are.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ _PLACE_STEP = 0.3
 
 
 class Following:
-    """Of one replica.
+    """Maintains the election deadline of one replica.
 
-    Invariant: `_node` is the node whose agreed set holds the group in the replica's term, or
-    None; while it is set no deadline is.
+    Invariant: `_node` is the node whose agreed heartbeat set contains the group in the replica's
+    term, or None. While it is set, the replica has no deadline.
     """
 
     __slots__ = ("_group", "_heard_ms", "_node", "_term")
@@ -42,10 +41,10 @@ class Following:
         self._term = Term(0)
         self._heard_ms = float("-inf")
 
-    # -- what is asked -------------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------------
 
     def leader_live(self) -> bool:
-        """The leader that this replica follows was heard within the election timeout."""
+        """Return whether this replica's leader was in contact within the election timeout."""
         group = self._group
         if self._node is not None and group.node.liveness.heard(self._node):
             return True
@@ -54,20 +53,20 @@ class Following:
         elapsed_ms = group.node.clock.monotonic_ms() - self._heard_ms
         return elapsed_ms < group.node.settings.election_timeout_ms
 
-    # -- what happens --------------------------------------------------------------------------
+    # -- events --------------------------------------------------------------------------------
 
     def started(self, delay_ms: float) -> None:
-        """The replica takes part from now on; its first deadline is later by `delay_ms`."""
+        """Set the first deadline of a replica that has just started, delayed by `delay_ms`."""
         delay = delay_ms / self._group.node.settings.election_timeout_ms
         self._due(delay + 0.3, delay + 0.6, self._place(None))
 
     def became_voter(self) -> None:
-        """The replica may vote now."""
+        """Set a deadline for a new voter, unless it has one or heartbeats cover the group."""
         if self._node is None and self._group.group_id not in self._group.node.elections:
             self._due(1.0, 1.5)
 
     def role_changed(self) -> None:
-        """Role, term or leader are others now."""
+        """Update the deadline after a change of the role, the term or the leader."""
         group = self._group
         if self._node is not None and not (
             group.role is Role.FOLLOWER and group.term == self._term and group.leader == self._node
@@ -84,13 +83,19 @@ class Following:
             self._due(1.0, 1.5)
 
     def campaigned(self) -> None:
-        """An election began; the core tells of no change when it was a candidate already."""
+        """Set the next deadline after an election has started.
+
+        This is needed because the core emits no RoleChanged when a campaign is merely repeated.
+        """
         group = self._group
         if group.role in {Role.PRE_CANDIDATE, Role.CANDIDATE}:
             self._due(0.4, 0.8)
 
     def agreed(self, node_id: NodeId, led: LedGroup) -> bool:
-        """The heartbeats of `node_id` speak for the group from now on, if it is followed."""
+        """Rely on the heartbeats of `node_id` from now on, and cancel the deadline.
+
+        Return False, and do nothing, unless this replica follows the leader and term of `led`.
+        """
         group = self._group
         if (
             group.role is not Role.FOLLOWER
@@ -103,7 +108,7 @@ class Following:
         return True
 
     def append_heard(self, message: AppendEntries) -> None:
-        """The leader sent entries; matters only while no heartbeat speaks for the group."""
+        """Postpone the deadline after an AppendEntries, unless heartbeats cover the group."""
         if self._node is not None:
             return
         group = self._group
@@ -113,23 +118,28 @@ class Following:
             group.node.elections.postpone(group.group_id, self._heard_ms + timeout_ms)
 
     def lapsed(self) -> None:
-        """The leader's node is silent or began anew; its set was forgotten."""
+        """Schedule an early election, because the leader's node is silent or has restarted.
+
+        The node's heartbeat set has already been discarded.
+        """
         self._node = None
         self._heard_ms = float("-inf")
         self._due(0.05, 0.15, self._place(self._group.leader_replica))
 
     def dropped(self) -> None:
-        """The leader's node says it does not lead the group any more."""
+        """Schedule an election, because the leader's node reports that it no longer leads the
+        group.
+        """
         self._node = None
         self._due(0.5, 1.0)
 
     def stop(self) -> None:
-        """The replica takes part no more."""
+        """Stop following the leader, and cancel the deadline."""
         if self._node is not None:
             self._unfollow()
         self._group.node.elections.cancel(self._group.group_id)
 
-    # -- inside --------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _unfollow(self) -> None:
         node_id, self._node = self._node, None
@@ -139,7 +149,7 @@ class Following:
     def _due(self, low: float, high: float, place: int = 0) -> None:
         group = self._group
         node = group.node
-        # A configuration that removes this replica may be taken back while it is not committed.
+        # A configuration that removes this replica may be reverted until it is committed.
         if not group.membership.is_voter(group.replica_id) and group.core.membership_committed:
             node.elections.cancel(group.group_id)
             return
@@ -148,7 +158,9 @@ class Following:
         node.elections.set(group.group_id, due_ms)
 
     def _place(self, lost: ReplicaId | None) -> int:
-        """0 for the voter that shall try first, 1 for the next, and so on."""
+        """Return this voter's rank: 0 for the voter that campaigns first, 1 for the next, and so
+        on.
+        """
         voters = [v.replica_id for v in self._group.membership.voters]
         own = self._group.replica_id
         if own not in voters:

@@ -1,9 +1,11 @@
-"""Forcing a group on without its lost majority: may it be, and what is left.
+"""Checks whether a forced recovery of a group is allowed, and describes what would survive it.
 
-An operator says that the majority is gone for good; a node can only contradict. It does while it
-hears of a majority's nodes, and for some time after its own start, when it can not know yet whom
-it will hear of. Replicas that are lost do not count, whether their nodes live or not: they vote no more.
-What the recovery means for the group is in `replication/raft/recovery_epochs`.
+An operator declares that the majority is permanently lost. A node cannot confirm that, but can only
+find evidence against it. It refuses while the nodes of a majority are live. It also refuses for
+some time after its own start, when it cannot know yet which nodes are live. Lost replicas do not
+count, even if their nodes are live, because they no longer vote.
+
+`replication/raft/recovery_epochs` describes what the recovery means for the group.
 """
 
 from __future__ import annotations
@@ -24,15 +26,15 @@ def plan_recovery(
     live_nodes: Container[NodeId],
     quiet_ms: float,
 ) -> ForcedRecovery:
-    """What forcing the group would do. Raises RecoveryRefused.
+    """Return what a forced recovery of the group would do. Raises RecoveryRefused.
 
     Args:
-        group: with a replica here.
-        survivors: see GroupHost.force_membership.
-        lost: likewise.
-        live_nodes: that this node hears of, itself included.
-        quiet_ms: how long this node must still listen before it can say who lives; 0 or less:
-            long enough.
+        group: The local replica of the group.
+        survivors: The members to keep, including the local replica.
+        lost: Members that no longer participate although their nodes are alive.
+        live_nodes: The nodes that this node considers live, including itself.
+        quiet_ms: How much longer this node must run before it knows which nodes are live. It is 0
+            or less if the node has run long enough.
     """
     reason = _unfit(group, survivors)
     if reason is not None:
@@ -57,7 +59,7 @@ def plan_recovery(
 
 
 def _unfit(group: Group, survivors: Sequence[ReplicaId]) -> str | None:
-    """Why the group can not go on with the log here; None when it can."""
+    """Return why the group cannot continue from the local log, or None if it can."""
     if group.failed is not None:
         return f"its replica stopped: {group.failed}"
     if group.installing:
@@ -71,7 +73,7 @@ def _contradiction(
     live_nodes: Container[NodeId],
     quiet_ms: float,
 ) -> str | None:
-    """Why the majority may not be gone, as far as this node knows; None: nothing says so."""
+    """Return why the majority may still be alive, or None if this node has no such evidence."""
     if quiet_ms > 0:
         return (
             f"the node started too lately to know which nodes live: ask again in {quiet_ms:.0f} ms"

@@ -1,7 +1,8 @@
-"""One group on this node, as its users see it: proposals, reads, transfers, membership.
+"""One Raft group on this node, as its users see it: proposals, reads, transfers and membership.
 
-Implements `replication.group.ReplicatedGroup` on `ReplicaDriver`; `Following` keeps its election
-timing. What callers wait for belongs to the group: a cancelled caller cancels nothing here.
+`Group` implements `replication.group.ReplicatedGroup` on top of `ReplicaDriver`, and `Following`
+keeps its election deadline. The group owns the futures that callers wait for, so cancelling a
+caller does not cancel the operation.
 """
 
 from __future__ import annotations
@@ -61,9 +62,9 @@ from replication.types import Membership, NodeId, Offset, ReplicaId, Term
 
 
 class Group(ReplicaDriver):
-    """A replica on this node.
+    """The local replica of a Raft group. `ReplicatedGroup` documents its public methods.
 
-    Invariant: proposals, reads and requests wait only while this replica leads.
+    Invariant: proposals, reads and requests are pending only while this replica leads.
     """
 
     def __init__(self, log: ReplicaLog, node: NodeContext) -> None:
@@ -74,36 +75,33 @@ class Group(ReplicaDriver):
         self._appended: Proposal | None = None
         self._snapshots: SnapshotSource | None = None
         self.heard_commit: tuple[Term, Offset] | None = None
-        """As follower: the commit that the leader of that term told last, taken or not."""
+        """The term and commit offset of the last non-stale AppendEntries, even if it was rejected.
+        """
         self.installing = False
-        """A copy of the log is being received: entries are not taken meanwhile."""
+        """Whether a snapshot install is being received. No entries are accepted meanwhile."""
         super().__init__(log, node)
         self.following = Following(self)
 
-    # -- what can be read ----------------------------------------------------------------------
+    # -- state ---------------------------------------------------------------------------------
 
     @property
     def leader(self) -> NodeId | None:
-        """Node that leads in `term`, as far as is known."""
         return None if self.leader_replica is None else self.node_of(self.leader_replica)
 
     @property
     def membership_committed(self) -> bool:
-        """The configuration in force is known to be committed."""
         return self.core.membership_committed
 
     def leads(self, term: Term) -> bool:
-        """This replica leads in that term, still."""
+        """Return whether this replica still leads in `term`."""
         return self.role is Role.LEADER and self.term == term and self.failed is None
 
     def replica_progress(self) -> Mapping[ReplicaId, Offset]:
-        """As leader: fsynced match end of each member; else empty."""
         return self.core.match_ends()
 
     # -- proposals -----------------------------------------------------------------------------
 
     def propose(self, draft: EntryDraft) -> Proposal:
-        """Append as the leader, at once; see ReplicatedGroup."""
         self._check_leading()
         size_bytes = draft.size_bytes
         waiting, limit = (
@@ -124,7 +122,7 @@ class Group(ReplicaDriver):
         return appended
 
     def _check_leading(self) -> None:
-        """Raises NotLeader or StorageFailed unless proposals are taken."""
+        """Raise NotLeader or StorageFailed unless this replica accepts proposals."""
         failure = self._failure()
         if failure is not None:
             raise failure
@@ -153,7 +151,6 @@ class Group(ReplicaDriver):
     # -- reads ---------------------------------------------------------------------------------
 
     async def read_barrier(self) -> Offset:
-        """A commit end of some moment after the call began; see ReplicatedGroup."""
         failure = self._failure()
         if failure is not None:
             raise failure
@@ -174,7 +171,7 @@ class Group(ReplicaDriver):
     # -- transfer, membership, log start -------------------------------------------------------
 
     async def transfer_leadership(self, to: NodeId) -> None:
-        """Hand over; see ReplicatedGroup. Raises LeadershipTransferFailed."""
+        """Transfer leadership to the voter on node `to`. Raises LeadershipTransferFailed."""
         self._check_leading()
         if to == self.node.node_id:
             return
@@ -197,20 +194,16 @@ class Group(ReplicaDriver):
                 self.step(TransferExpired())
 
     def ask_for_copy(self) -> None:
-        """As follower: ask the leader for a snapshot install; see ReplicatedGroup."""
         if self.failed is None:
             self.step(CopyWanted())
 
     def use_snapshots_of(self, source: SnapshotSource) -> None:
-        """This runs on the group from now on."""
         self._snapshots = source
 
     def ask_for_snapshot(self, through: Offset) -> bool:
-        """Have the state machine save a snapshot soon; see ReplicatedGroup."""
         return self._snapshots is not None and self._snapshots.save_snapshot_soon(through)
 
     async def change_membership(self, target: Membership) -> None:
-        """Returns when the new configuration is committed; see ReplicatedGroup."""
         self._check_leading()
         if target.old_voters:
             raise MembershipChangeRefused(self.group_id, "the target must not be joint")
@@ -224,14 +217,17 @@ class Group(ReplicaDriver):
         await asyncio.shield(done)
 
     async def force_membership(self, survivors: Sequence[ReplicaId]) -> None:
-        """Go on with these voters, in a new recovery epoch; returns when this replica leads and an
-        entry of its term is committed. `forced_recovery` says whether it may be."""
+        """Continue in a new recovery epoch, with the survivors as the only voters.
+
+        Return when this replica leads and has committed an entry of its term. The caller must first
+        check with `forced_recovery` that the recovery is allowed.
+        """
         done = self._requests.begin_establishing()
         lost, durable = self.log.lost, None
         self.step(ForceMembership(tuple(survivors)))
         if lost and not self.core.lost:
-            # Term and vote of the new recovery epoch were written before: no checkpoint has the one
-            # without the other.
+            # The term and vote of the new recovery epoch were written first, so no checkpoint
+            # records the accepted loss without them.
             durable = self.log.accept_loss()
         self.following.campaigned()
         await asyncio.shield(done)
@@ -239,8 +235,7 @@ class Group(ReplicaDriver):
             await asyncio.shield(durable)
 
     def leader_announced(self, term: Term) -> None:
-        """A node says that it leads the group: matters when the group went on without this
-        replica."""
+        """Handle a leader announcement, which matters only if it is from a later recovery epoch."""
         if (
             term > self.term
             and recovery_epoch_of(term) > recovery_epoch_of(self.term)
@@ -253,13 +248,14 @@ class Group(ReplicaDriver):
 
     @property
     def start(self) -> Offset:
-        """First offset."""
         return self.core.start.end
 
     async def move_log_start(self, start: Offset) -> None:
-        """Propose and await a control entry that moves the log's start, down to the base of the
-        entry that holds `start`: a log begins at an entry's boundary. Raises OffsetOutOfRange
-        above the commit."""
+        """Propose a control entry that moves the log's start, and wait for its commit.
+
+        `start` is rounded down to the base of the entry that contains it, because a log must begin
+        at an entry boundary. Raises OffsetOutOfRange if `start` is above the commit offset.
+        """
         self._check_leading()
         if start <= self.start:
             return
@@ -325,20 +321,20 @@ class Group(ReplicaDriver):
         self._reads.fail(lambda: failure or self._not_leader())
 
     def _lead_members(self) -> None:
-        """Heartbeats shall speak for this group towards all its members' nodes."""
+        """Add this group to the heartbeats that go to the nodes of all its members."""
         nodes = dict.fromkeys(r.node_id for r in self.membership.replicas())
         nodes.pop(self.node.node_id, None)
         self.node.liveness.lead(self.group_id, self.term, self.replica_id, tuple(nodes))
         self.live_peers_changed()
 
     def live_peers_changed(self) -> None:
-        """Tell the core of its live peers, if they are others than it was told."""
+        """Step LivePeersChanged if the live peers differ from those that the core knows."""
         live = self.live_peers()
         if live != self.core.live:
             self.step(LivePeersChanged(live))
 
     def live_peers(self) -> frozenset[ReplicaId]:
-        """Peers whose nodes answer; none while this node's disk stalls."""
+        """Return the peers whose nodes respond, or no peers while this node's disk is stalled."""
         node = self.node
         if node.disk_stalled:
             return frozenset()
@@ -349,10 +345,10 @@ class Group(ReplicaDriver):
             and node.liveness.answers(replica.node_id, self.group_id)
         )
 
-    # -- what arrives --------------------------------------------------------------------------
+    # -- incoming messages ---------------------------------------------------------------------
 
     def receive(self, node_id: NodeId, message: Message) -> None:
-        """Anything but AppendEntries."""
+        """Handle any message other than AppendEntries."""
         if message.to != self.replica_id or not self.accepts_from(message.sender, node_id):
             return
         if self.installing and isinstance(message, TimeoutNow):
@@ -367,8 +363,11 @@ class Group(ReplicaDriver):
             self.step(MessageReceived(message))
 
     def receive_append(self, node_id: NodeId, message: AppendEntries, data: bytes) -> bool:
-        """AppendEntries, with its frames unchecked; False: the disk is behind, offer it again.
-        Raises LogCorrupt on bad frames."""
+        """Handle an AppendEntries whose frames in `data` have not been validated yet.
+
+        Return False if the disk is behind and the caller should offer the message again. Raises
+        LogCorrupt if the frames are invalid.
+        """
         if (
             self.failed is not None
             or message.to != self.replica_id
@@ -386,7 +385,7 @@ class Group(ReplicaDriver):
             except Overloaded:
                 return False
             except ReplicationError:
-                return True  # the disk is full or failed; the leader asks again
+                return True  # The disk is full or has failed. The leader retries.
             entries, frames = self.node.codec.split(self.creation, data)
             message = AppendEntries(
                 message.sender,
@@ -402,7 +401,11 @@ class Group(ReplicaDriver):
         return True
 
     def follow_led(self, node_id: NodeId, led: LedGroup) -> Term | None:
-        """A node's heartbeat says it leads this group: None when this replica follows it."""
+        """Handle a heartbeat in which a node claims to lead this group.
+
+        Return None if this replica follows that leader, and otherwise the term to report in the
+        refusal.
+        """
         if self.core.is_ignored(led.leader, led.term):
             return Term(0)
         if self.failed is not None or not led.leader:
@@ -415,36 +418,35 @@ class Group(ReplicaDriver):
         return None if self.following.agreed(node_id, led) else self.term
 
     def higher_term_seen(self, term: Term) -> None:
-        """A peer's replica is in a later term."""
+        """Handle a report that a peer's replica is in a later term."""
         if term > self.term:
             self.step(HigherTermSeen(term))
 
     # -- rounds --------------------------------------------------------------------------------
 
     def begin_election(self) -> None:
-        """The election timeout passed without a leader."""
+        """Start an election, as when the election timeout passes without a leader."""
         self.node.counters.elections_started += 1
         self.live_peers_changed()
         self.step(ElectionTimeout())
         self.following.campaigned()
 
     def flush_commit(self) -> None:
-        """Tell followers of the commit."""
         self.step(CommitFlush())
 
     def retry(self, now_ms: float) -> bool:
-        """Ask again what was not answered; true while something is waited for."""
         if self.role is not Role.LEADER or self.failed is not None:
             return False
         self._reads.retry()
         return self.sender.retry(now_ms) or bool(self._reads)
 
     def log_installed(self) -> None:
-        """The log was replaced by a durable copy."""
+        """Notify the core and the observers that a durable copy has replaced the log."""
         self.node.counters.installs_received += 1
         self._note(lambda observer: observer.log_replaced())
         log = self.log
-        self.commit_end = min(self.commit_end, log.end.end)  # A forced recovery may have lost some.
+        # A forced recovery may have lost entries that were committed here.
+        self.commit_end = min(self.commit_end, log.end.end)
         self.step(
             LogInstalled(
                 log.start,
@@ -455,10 +457,10 @@ class Group(ReplicaDriver):
             )
         )
 
-    # -- the end -------------------------------------------------------------------------------
+    # -- stopping ------------------------------------------------------------------------------
 
     def stop(self, error: Exception | None) -> None:
-        """Take part no more; `error`: why. What is waited for fails with it."""
+        """Stop the replica. Pending operations fail because of `error`, or with LeadershipLost."""
         if self.failed is not None:
             return
         was_leader, term = self.role is Role.LEADER, self.term

@@ -1,14 +1,15 @@
-"""The agreement behind heartbeats: which groups one heartbeat speaks for.
+"""Heartbeat sets let two nodes agree on which groups one heartbeat covers.
 
-The sender keeps, for each peer, the set of (group, term) it leads towards it; the receiver keeps
-what it agreed to of each peer's set. While version and hash agree a heartbeat is a constant-size
-message and touches no group. Only groups of the agreed set are kept alive by it: a leader that
-died with its process, or stepped down, is not covered by its node's later heartbeats
-(CockroachDB issue 6107).
+For each peer, the sender keeps the set of (group, term) that it leads and that has a replica on the
+peer. The receiver keeps its agreed copy of each peer's set. While version and hash match, a
+heartbeat has a constant size and runs no code of any group. A heartbeat keeps only the groups of
+the agreed set alive. A leader that died with its process, or stepped down, is therefore not covered
+by its node's later heartbeats (CockroachDB issue 6107).
 
-The whole set is sent until the receiver has agreed to some version of it; from then on only what
-changed since the version agreed to last. The hash proves that both came to the same set. A receiver
-that did not (it began anew, or is of a release that knows no changes) asks for the whole set.
+The sender sends the whole set until the receiver has agreed to some version of it. After that, it
+sends only the changes since the last agreed version. The hash proves that both sides have the same
+set. If they do not, because the receiver restarted or is of a release that does not support
+changes, the receiver asks for the whole set.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from replication.types import NO_TERM, GroupId, ReplicaId, Term
 
 _MASK = (1 << 64) - 1
 _REFUSED_MAX = 4_096
-"""Refusals in one answer; the rest follows as these are settled."""
+"""The most refusals in one response. The others are reported as these are resolved."""
 _REMOVED_MAX = 4_096
-"""Removals that are kept for a peer that does not answer; beyond, it gets the whole set."""
+"""The most removals that are kept for an unresponsive peer. Beyond that, it gets the whole set."""
 
 
 def mix(group_id: GroupId, term: Term) -> int:
-    """A 64-bit hash of one member of a set (splitmix64's finalizer); sets add them up."""
+    """Return a 64-bit hash of one set member (splitmix64's finalizer). Sets sum these."""
     value = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
     value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
     value = ((value ^ (value >> 27)) * 0x94D049BB133111EB) & _MASK
@@ -34,16 +35,16 @@ def mix(group_id: GroupId, term: Term) -> int:
 
 
 def hash_of(groups: Iterable[LedGroup]) -> int:
-    """Order-free hash of a set."""
+    """Return the order-independent hash of a set."""
     return sum(mix(led.group_id, led.term) for led in groups) & _MASK
 
 
 class LedSet:
-    """Sender's side, towards one peer.
+    """The sender's side of a heartbeat set: the groups that this node leads on one peer.
 
-    Invariant: `_hash` is `hash_of` the set; `_version` grows with each change and is 0 only
-    while nothing was ever led; `refused` is a part of the set; `_changed` has at most
-    _REMOVED_MAX groups more than the set.
+    Invariant: `_hash` is `hash_of` the set. `_version` increases with each change, and is 0 only
+    until the first group is added. `refused` is a subset of the set. `_changed` has at most
+    _REMOVED_MAX more groups than the set.
     """
 
     __slots__ = ("_agreed", "_changed", "_groups", "_hash", "_version", "refused")
@@ -56,19 +57,19 @@ class LedSet:
         self._changed: dict[GroupId, int] = {}
         """Groups that changed after version `_agreed`, with the version of their last change."""
         self.refused: dict[GroupId, Term] = {}
-        """Groups that the peer said it does not follow, with its own term of each."""
+        """The groups that the peer reported it does not follow, each with the peer's own term."""
 
     def groups(self) -> list[GroupId]:
-        """The set, oldest first."""
+        """Return the groups of the set, oldest first."""
         return list(self._groups)
 
     def term_of(self, group_id: GroupId) -> Term | None:
-        """Term the group is led in; None when it is not in the set."""
+        """Return the term in which this node leads the group, or None if it is not in the set."""
         led = self._groups.get(group_id)
         return None if led is None else led.term
 
     def add(self, group_id: GroupId, term: Term, leader: ReplicaId) -> None:
-        """This node leads the group, and the peer has a replica of it."""
+        """Add a group that this node leads and that has a replica on the peer."""
         known = self._groups.get(group_id)
         if known is not None:
             if known.term == term:
@@ -79,7 +80,9 @@ class LedSet:
         self._note_change(group_id)
 
     def remove(self, group_id: GroupId) -> None:
-        """It does not any more, or the peer has none."""
+        """Remove a group that this node no longer leads, or that no longer has a replica on the
+        peer.
+        """
         known = self._groups.pop(group_id, None)
         if known is not None:
             self._hash = (self._hash - mix(group_id, known.term)) & _MASK
@@ -93,14 +96,14 @@ class LedSet:
             self._agreed, self._changed = 0, {}
 
     def heartbeat(self, boot_id: int) -> Heartbeat:
-        """What to send now."""
+        """Build the next heartbeat for the peer."""
         if self._version and not self._agreed:
             return Heartbeat(boot_id, self._version, self._hash, tuple(self._groups.values()))
         changes = tuple(self._groups.get(g) or LedGroup(g, NO_TERM) for g in self._changed)
         return Heartbeat(boot_id, self._version, self._hash, None, changes=changes)
 
     def answered(self, answer: HeartbeatAnswer) -> list[GroupId]:
-        """Take an answer; returns the groups that are newly refused or no longer."""
+        """Process a response. Return the groups whose refusal is new, changed or lifted."""
         self._agreed = agreed = answer.agreed_set_version
         self._changed = {g: version for g, version in self._changed.items() if version > agreed}
         if agreed != self._version:
@@ -115,10 +118,10 @@ class LedSet:
 
 
 class FollowedSet:
-    """Receiver's side, of one peer.
+    """The receiver's side of a heartbeat set: the groups that one peer claims to lead.
 
-    Invariant: `followed` and `refused` part the groups of the set that was agreed to; both are
-    empty while `version` is 0 and nothing was agreed.
+    Invariant: `followed` and `refused` partition the groups of the agreed set. Both are empty while
+    `version` is 0 and nothing has been agreed.
     """
 
     __slots__ = ("boot_id", "followed", "refused", "set_hash", "version")
@@ -131,7 +134,7 @@ class FollowedSet:
         self.refused: dict[GroupId, LedGroup] = {}
 
     def matches(self, heartbeat: Heartbeat) -> bool:
-        """The heartbeat speaks for the set that was agreed to."""
+        """Return whether the heartbeat refers to the agreed set."""
         return (
             heartbeat.boot_id == self.boot_id
             and heartbeat.set_version == self.version
@@ -139,8 +142,11 @@ class FollowedSet:
         )
 
     def agree(self, heartbeat: Heartbeat) -> list[GroupId] | None:
-        """Come to the heartbeat's set; what is new in it starts refused. Returns the groups that
-        were followed and are so no more; None, with nothing changed: the whole set is needed."""
+        """Update the agreed set to the heartbeat's set. New groups start as refused.
+
+        Return the groups that are no longer followed. If the hash does not match, change nothing
+        and return None: the whole set is needed.
+        """
         changes = {led.group_id: led for led in heartbeat.groups or heartbeat.changes}
         if heartbeat.groups is not None or not heartbeat.set_version:
             gone = [g for g in (*self.followed, *self.refused) if g not in changes]
@@ -162,24 +168,24 @@ class FollowedSet:
         return self.followed.get(group_id) or self.refused.get(group_id)
 
     def forget(self) -> list[GroupId]:
-        """Nothing is agreed any more; returns what was followed."""
+        """Discard the agreed set, and return the groups that were followed."""
         followed = list(self.followed)
         self.version, self.set_hash, self.boot_id = 0, 0, 0
         self.followed, self.refused = {}, {}
         return followed
 
     def follow(self, led: LedGroup) -> None:
-        """A refused group is followed now."""
+        """Mark a refused group as followed."""
         self.refused.pop(led.group_id, None)
         self.followed[led.group_id] = led
 
     def unfollow(self, group_id: GroupId) -> None:
-        """The local replica follows another leader, or none: refuse it from now on."""
+        """Mark a group as refused, because the local replica now follows another leader or none."""
         led = self.followed.pop(group_id, None)
         if led is not None:
             self.refused[group_id] = led
 
     def answer(self, boot_id: int, refusals: Iterable[LedGroup]) -> HeartbeatAnswer:
-        """The answer to a heartbeat that matches."""
+        """Build the response to a heartbeat that matches the agreed set."""
         refused = tuple(refusals)
         return HeartbeatAnswer(boot_id, self.version, refused[:_REFUSED_MAX])

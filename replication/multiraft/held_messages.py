@@ -1,8 +1,8 @@
-"""Messages of a replica that wait for a write: votes and append replies leave after the fsync.
+"""Holds back votes and append responses until the writes that they depend on are fsynced.
 
-Invariant: a message of an earlier term than the replica's is never let out. An append reply that
-waited while a later leader's truncation was queued behind its write would acknowledge bytes that
-are gone when the write completes.
+Invariant: a message from an earlier term than the replica's is never released, except for a
+VoteResponse. If a later leader's truncation was queued while an append response waited, that
+response would acknowledge entries that are gone when the write completes.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from replication.types import Term, WriteSequence
 
 
 class HeldMessages:
-    """In the order of the effects."""
+    """The messages of one replica that wait for a write, in the order of their effects."""
 
     __slots__ = ("_held",)
 
@@ -29,7 +29,7 @@ class HeldMessages:
         self._held.append((after, message))
 
     def release(self, durable: WriteSequence, term: Term, send: Callable[[Message], None]) -> None:
-        """Send what waited for `durable` or an earlier write and is still of `term`."""
+        """Send the messages that waited for `durable` or an earlier write, and drop stale ones."""
         if not self._held:
             return
         held, self._held = self._held, []
@@ -42,5 +42,4 @@ class HeldMessages:
                 self._held.append((after, message))
 
     def clear(self) -> None:
-        """Forget all."""
         self._held.clear()

@@ -1,12 +1,16 @@
-"""All groups of a node: implements `replication.group.GroupHost`.
+"""Runs all Raft groups of a node, and implements `replication.group.GroupHost`.
 
-Bird's-eye view: `Peers` carries messages; `Liveness` beats and says which nodes live;
-`ElectionSchedule` starts elections; `Group` drives one replica; `InstallSender` and
-`InstallReceiver` copy logs; `LeaderDirectory` knows who leads elsewhere. This module only wires
-them and passes on what arrives.
+This module only connects the following components and routes incoming messages to them:
 
-When the disk fails, or a group meets a bug, the node stops taking part in what is concerned and
-tells `on_failed`: a failed fsync is never retried.
+- `Peers` carries messages between nodes.
+- `Liveness` sends heartbeats and tracks which nodes are live.
+- `ElectionSchedule` starts elections.
+- `Group` drives one replica.
+- `InstallSender` and `InstallReceiver` perform snapshot installs.
+- `LeaderDirectory` tracks the leaders on other nodes.
+
+A disk failure stops all groups, and a bug in one group stops that group. Both are reported to
+`on_failed`. A failed fsync is never retried.
 """
 
 from __future__ import annotations
@@ -67,13 +71,17 @@ from replication.types import (
 )
 
 _LISTEN_TIMEOUTS = 2
-"""Election timeouts after the start, before a node can say which nodes do not live."""
+"""How many election timeouts a node must run before it can declare other nodes dead."""
 
 
 class MultiRaft:
-    """The node's groups. `start` also starts the store, whose listener this is.
+    """The host of all Raft groups of a node.
 
-    Invariant: `_groups` holds every log of the store that is neither failed to open nor removed.
+    It implements GroupHost, LogListener, LivenessListener and PeerHandler, and those protocols
+    document most of its methods. `start` also starts the store.
+
+    Invariant: `_groups` has a group for every log of the store, except those that failed to open or
+    were removed.
     """
 
     def __init__(
@@ -92,22 +100,23 @@ class MultiRaft:
         on_claimed: Callable[[MembershipClaim], None] | None = None,
         stepped: Callable[[Event], None] | None = None,
     ) -> None:
-        """Wire the parts; nothing runs before `start`.
+        """Connect the components. Nothing runs before `start`.
 
         Args:
-            identity: who this node is.
-            store: its logs; `start` starts it, its owner stops it.
-            codec: frames entries.
-            network: to other nodes.
-            clock: of this node; it is compared with the others' from the start on.
-            random: for timeouts and identities of copies.
-            addresses: where other nodes are.
-            settings: times and bounds.
-            copy_bytes_per_second: pace of copies to learners, asked for again and again; 0: none.
-            on_failed: told once when the disk failed, and of every bug that stopped a group.
-            on_claimed: told, each time, that a node of another cluster takes this one for a member;
-                also before `start`, once `services` are listened to.
-            stepped: called for each event that a replica steps; tests count with it.
+            identity: The identity of this node.
+            store: The node's logs. `start` starts the store, but its owner stops it.
+            codec: Encodes and decodes entries.
+            network: Connects to other nodes.
+            clock: This node's clock, which is compared with the other nodes' after `start`.
+            random: The source of timeouts and of the ids of snapshot installs.
+            addresses: The addresses of the other nodes.
+            settings: Timeouts and limits.
+            copy_bytes_per_second: Returns the current rate limit for copies to learners, or 0 for
+                no limit.
+            on_failed: Called once if the disk fails, and for every bug that stops a group.
+            on_claimed: Called each time a node of another cluster claims this node as a member.
+                That can happen before `start`, as soon as `services` are being served.
+            stepped: Called for each event that a replica steps. Tests use it to count events.
         """
         self._identity = identity
         self._store = store
@@ -125,7 +134,7 @@ class MultiRaft:
         self._recovered_lsn = 0
         self._failure: Exception | None = None
         self.dropped_messages = 0
-        """Messages for groups that are not here, since the start."""
+        """The number of messages received for groups that have no replica on this node."""
         tasks = TaskOwner(self._task_failed, handles_defects=True)
         self._tasks = tasks
         self._peers = Peers(
@@ -187,7 +196,7 @@ class MultiRaft:
     # -- GroupHost -----------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Start the store, open every recovered log and take part."""
+        """Start the store, open every recovered log, and connect to the peers."""
         await self._store.start(self)
         self._recovered_lsn = self._store.durable_lsn
         self._running = True
@@ -201,26 +210,25 @@ class MultiRaft:
         self._liveness.start()
 
     async def stop(self) -> None:
-        """Take part no more; the logs are stopped by their owner."""
         self._running = False
         self._fall_silent(None)
         await self._peers.stop()
         await self._tasks.stop()
 
     def services(self) -> Sequence[Service]:
-        """What the node must listen to for its peers."""
         return self._peers.services()
 
     @property
     def groups(self) -> Mapping[GroupId, Group]:
-        """By id."""
         return self._groups
 
     async def create(
         self, creation: GroupCreation, *, campaign: bool, election_delay_ms: float = 0.0
     ) -> Group:
-        """Create the replica and take part; see GroupHost. The same creation twice gives the same
-        group. Raises StorageFailed, DiskFull."""
+        """Create a replica and start it, or return the existing replica of that group.
+
+        Raises StorageFailed or DiskFull.
+        """
         lock = self._creating.setdefault(creation.group_id, asyncio.Lock())
         try:
             async with lock:
@@ -239,13 +247,14 @@ class MultiRaft:
         return group
 
     async def remove(self, group_id: GroupId) -> None:
-        """Stop the replica and delete its log; an unknown group is no error."""
+        """Stop the replica and delete its log. An unknown group is ignored."""
         lock = self._creating.setdefault(group_id, asyncio.Lock())
         try:
             async with lock:
                 group = self._groups.pop(group_id, None)
                 if group is not None:
-                    # The group may go on elsewhere, and its leader is not announced again.
+                    # Remember the leader: the group may continue on other nodes, and its leader is
+                    # not announced again.
                     if group.leader is not None:
                         self._directory.take(Announcement(group_id, group.term, group.leader))
                     group.stop(None)
@@ -261,7 +270,6 @@ class MultiRaft:
         survivors: Sequence[ReplicaId],
         lost: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        """What `force_membership` would do now; see GroupHost."""
         group = self._groups.get(group_id)
         if group is None:
             raise UnknownGroup(group_id)
@@ -275,16 +283,15 @@ class MultiRaft:
         survivors: Sequence[ReplicaId],
         lost: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        """Go on without a majority that is gone for good; see GroupHost."""
         recovery = self.forced_recovery(group_id, survivors, lost)
         await self._groups[group_id].force_membership(survivors)
         return recovery
 
     def leader_of(self, group_id: GroupId) -> KnownLeader | None:
-        """Of any group of the cluster: local knowledge or the newest announcement.
+        """Return the leader of any group, from the local replica or the newest announcement.
 
-        An announcement that names this node tells nothing that it does not know better: it may
-        have stepped down since.
+        An announcement that names this node is ignored, because the local replica may have stepped
+        down since.
         """
         announced = self._directory.find(group_id)
         if announced is not None and announced.node_id == self._identity.node_id:
@@ -298,50 +305,47 @@ class MultiRaft:
         return KnownLeader(group.term, leader)
 
     def live_nodes(self) -> frozenset[NodeId]:
-        """Nodes heard of within the failure detection time, this one included."""
         return frozenset([self._identity.node_id, *self._liveness.live_nodes()])
 
     def boot_of(self, node_id: NodeId) -> int:
-        """Of the process that is heard under the id of another node; 0: none."""
         return self._liveness.boot_of(node_id)
 
     def heard_of(self, node_id: NodeId) -> HeardJournal:
-        """What another node said last of its journal, whenever that was."""
         return self._store.heard.get(node_id, NOTHING_HEARD)
 
     @property
     def failure(self) -> Exception | None:
-        """Why the node stopped taking part; None while it does."""
+        """The storage failure that stopped all groups, or None."""
         return self._failure
 
     @property
     def counters(self) -> ReplicationCounters:
-        """What the groups went through."""
+        """The counters of elections, leadership changes and snapshot installs."""
         return self._node.counters
 
     @property
     def copied_bytes(self) -> int:
-        """What was copied to replicas that did not vote yet, since the start."""
+        """The number of bytes copied to learners since the node started."""
         return self._node.copy_rate.copied_bytes
 
     @property
     def budget(self) -> NodeBudget:
-        """Bytes that the groups hold in memory, and their bounds."""
+        """The bytes that the groups hold in memory, and their limits."""
         return self._node.budget
 
     @property
     def oldest_write_ms(self) -> float:
-        """For how long the longest wait for the disk has lasted; 0 when nothing waits."""
+        """How long the oldest pending write has waited for the disk, or 0 if there is none."""
         oldest_ms = self._node.writes.oldest_ms()
         return 0.0 if oldest_ms is None else max(0.0, self._clock.monotonic_ms() - oldest_ms)
 
     def peer_queues(self) -> Mapping[NodeId, tuple[bool, int]]:
-        """By peer: whether its control stream stands, and bytes of entries that wait for it."""
+        """Return, per peer, whether its control stream is up and its queued entry bytes."""
         return self._peers.queues()
 
     @property
     def refusals(self) -> Mapping[NodeId, str]:
-        """Nodes that refused this one, or were refused, and the newest reason."""
+        """The latest reason for each node with which the handshake was refused, by either side."""
         return self._refusals
 
     # -- groups --------------------------------------------------------------------------------
@@ -382,7 +386,7 @@ class MultiRaft:
         else:
             group.begin_election()
 
-    # A group that was removed may still end something it had begun.
+    # These callbacks can still run for a group that has been removed.
 
     def _flush_commit(self, group_id: GroupId) -> bool:
         if (group := self._groups.get(group_id)) is not None:
@@ -404,7 +408,7 @@ class MultiRaft:
     # -- failures ------------------------------------------------------------------------------
 
     def _group_failed(self, group_id: GroupId, error: Exception) -> None:
-        """A bug, or a damaged log: this group stops; a failed disk stops them all."""
+        """Stop one group after a bug or a damaged log, or all groups after a disk failure."""
         if isinstance(error, StorageFailed):
             self.storage_failed(error)
             return
@@ -434,14 +438,13 @@ class MultiRaft:
     # -- LogListener ---------------------------------------------------------------------------
 
     def writes_completed(self, completed: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        """For each group the newest write that is durable."""
         for group_id, write in completed:
             group = self._groups.get(group_id)
             if group is not None:
                 group.write_completed(write)
 
     def storage_failed(self, error: Exception) -> None:
-        """The disk failed: nothing will complete any more, and this node says nothing more."""
+        """Stop all groups and heartbeats, because no write will ever complete again."""
         if self._failure is not None:
             return
         self._failure = error
@@ -455,42 +458,36 @@ class MultiRaft:
     # -- LivenessListener ----------------------------------------------------------------------
 
     def follow_led(self, node_id: NodeId, led: LedGroup) -> Term | None:
-        """A node leads a group: None when the local replica follows it, else its term."""
         group = self._groups.get(led.group_id)
         return Term(0) if group is None else group.follow_led(node_id, led)
 
     def leader_lapsed(self, group_id: GroupId) -> None:
-        """The leader's node is silent, or began anew."""
         group = self._groups.get(group_id)
         if group is not None and group.failed is None:
             group.following.lapsed()
 
     def leader_dropped(self, group_id: GroupId) -> None:
-        """The leader's node does not lead the group any more."""
         group = self._groups.get(group_id)
         if group is not None and group.failed is None:
             group.following.dropped()
 
     def live_peers_changed(self, group_id: GroupId) -> None:
-        """A group that this node leads gained or lost live peers."""
         group = self._groups.get(group_id)
         if group is not None and group.role is Role.LEADER:
             group.live_peers_changed()
 
     def peer_restarted(self, node_id: NodeId, group_id: GroupId) -> None:
-        """See LivenessListener."""
         group = self._groups.get(group_id)
         if group is not None:
             group.sender.peer_restarted(node_id)
 
     def higher_term_seen(self, group_id: GroupId, term: Term) -> None:
-        """A peer's replica is in a later term."""
         group = self._groups.get(group_id)
         if group is not None:
             group.higher_term_seen(term)
 
     def _before_beat(self, now_ms: float, lateness_ms: float) -> None:
-        """Keep to the address book; a disk that stalls costs the leaderships."""
+        """Refresh the peers, compare clocks, and step down if the disk is stalled."""
         if lateness_ms:
             self._node.writes.shift(lateness_ms)
         self._peers.refresh()
@@ -514,15 +511,17 @@ class MultiRaft:
     # -- PeerHandler ---------------------------------------------------------------------------
 
     def directories_of(self, node_id: NodeId) -> tuple[DirectoryId, ...]:
-        """Data directories that memberships name for the node."""
         known = self._directories.get(node_id, {})
         return tuple(
             dict.fromkeys(d for directories in dict.fromkeys(known.values()) for d in directories)
         )
 
     def reminded(self, heard: HeardJournal) -> str | None:
-        """A peer says what it heard last of this node's journal. When an earlier process had got
-        further than this one began, the data directory is an old copy: nothing more is said."""
+        """Check a peer's record of this node's journal position, and stop if the data is outdated.
+
+        If an earlier process of this node got further than the position from which this process
+        recovered, the data directory is an old copy.
+        """
         if heard.boot_id in {0, self._identity.boot_id} or heard.lsn <= self._recovered_lsn:
             return None
         error = DirectoryOutdated(self._recovered_lsn, heard.lsn)
@@ -532,19 +531,17 @@ class MultiRaft:
         return str(error)
 
     def heartbeat_received(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
-        """A peer's heartbeat."""
         if heartbeat.durable_lsn:
             self._store.heard[node_id] = HeardJournal(heartbeat.boot_id, heartbeat.durable_lsn)
         answer = self._liveness.heartbeat_received(node_id, heartbeat)
         return replace(answer, sent_ms=heartbeat.sent_ms, wall_ms=self._clock.own_wall_ms())
 
     def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
-        """The answer to one of ours."""
         self._clock.heard(node_id, answer.sent_ms, answer.wall_ms)
         self._liveness.heartbeat_answered(node_id, answer)
 
     def message_received(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
-        """Anything but AppendEntries; for an unknown group it is dropped, and asked again."""
+        """Route a message to its group. Drop it if the group is unknown, as the sender retries."""
         group = self._groups.get(group_id)
         if group is None:
             self.dropped_messages += 1
@@ -554,7 +551,6 @@ class MultiRaft:
     def append_received(
         self, node_id: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes
     ) -> bool:
-        """AppendEntries; False: offer it again. Raises LogCorrupt."""
         group = self._groups.get(group_id)
         if group is None:
             self.dropped_messages += 1
@@ -562,18 +558,16 @@ class MultiRaft:
         return group.receive_append(node_id, message, frames)
 
     async def append_room(self) -> None:
-        """Returns when the node can take more entries."""
         await self._node.budget.room()
 
     def announcement_received(self, announcement: Announcement) -> None:
-        """News of a leader."""
         self._directory.take(announcement)
         group = self._groups.get(announcement.group_id)
         if group is not None:
             group.leader_announced(announcement.term)
 
     def peer_connected(self, node_id: NodeId) -> None:
-        """Our control stream stands: tell all that this node leads."""
+        """Announce all of this node's leaderships to a peer whose control stream has come up."""
         self._refusals.pop(node_id, None)
         led = [
             Announcement(group.group_id, group.term, self._identity.node_id)
@@ -583,15 +577,12 @@ class MultiRaft:
         self._peers.announce(led, to=node_id)
 
     def peer_heard(self, node_id: NodeId) -> None:
-        """The peer answered something."""
         self._liveness.peer_answered(node_id)
 
     def appends_connected(self, node_id: NodeId) -> None:
-        """Our append stream stands (again)."""
         self._appends_changed(node_id)
 
     def appends_lost(self, node_id: NodeId) -> None:
-        """Our append stream broke."""
         self._appends_changed(node_id)
 
     def _appends_changed(self, node_id: NodeId) -> None:
@@ -601,18 +592,14 @@ class MultiRaft:
                 group.sender.stream_changed(node_id)
 
     def inbound_lost(self, node_id: NodeId) -> None:
-        """The peer's control stream to us ended."""
         self._liveness.inbound_lost(node_id)
 
     def peer_refused(self, node_id: NodeId, reason: str) -> None:
-        """The peer, or this node, refused to talk."""
         self._refusals[node_id] = reason
 
     def membership_claimed(self, claim: MembershipClaim) -> None:
-        """A peer of another cluster takes this node for a member."""
         if self._on_claimed is not None:
             self._on_claimed(claim)
 
     async def install_received(self, node_id: NodeId, bulk: BulkReceiver) -> None:
-        """A copy arrives."""
         await self._install_receiver.receive(node_id, bulk)

@@ -1,17 +1,20 @@
-"""Takes copies of logs from leaders: the follower's side.
+"""The follower's side of a snapshot install: receiving a copy of the leader's log.
 
-The copy is built beside the log and takes its place in one step, durable, before the answer. From
-begin to end the replica takes no entries: what it acknowledged meanwhile would vanish with the
-old log. For the same reason a copy is refused when the log it would replace holds entries of the
-sender's own term beyond it, or when it ends below the commit; and when an earlier leader may have
-committed more than the copy has (`unconfirmed`), and this replica may have acknowledged that.
+The copy is built next to the log, and replaces it in one durable step before the final response.
+The replica accepts no entries during the install, because anything that it acknowledged would
+disappear with the old log. For the same reason, it refuses a copy in these cases:
 
-A copy that breaks off is not lost: what came of it is committed, and takes the log's place as a
-shorter copy, if that loses nothing that the log holds (`_may_keep`). The leader goes on behind it with
-entries, so that a large copy need not begin anew when the network fails or leaders change.
+- The log has entries of the sender's term beyond the end of the copy.
+- The copy ends below the replica's commit offset.
+- An earlier leader may have committed more than the copy contains (`unconfirmed`), and this replica
+  may have acknowledged those entries.
 
-A newer copy ends an older one of the same group; a copy that is being put in place is beyond recall,
-and runs to its end even when its stream breaks.
+An interrupted install is not wasted. The received part is committed, so it replaces the log as a
+shorter copy if that loses nothing (`_may_keep`). The leader then continues with ordinary appends. A
+large copy therefore does not restart when the network fails or the leader changes.
+
+A newer install cancels an older one of the same group. Once a copy has begun to replace the log, it
+cannot be cancelled, and it completes even if its stream breaks.
 """
 
 from __future__ import annotations
@@ -46,29 +49,29 @@ _LOG = logging.getLogger(__name__)
 
 
 class _Refused(Exception):
-    """This copy can not be taken; the message goes to the sender."""
+    """The copy cannot be accepted. The message is returned to the sender."""
 
 
 class _BrokeOff(_Refused):
-    """The sender ended the stream before the copy was whole."""
+    """The sender ended the stream before the copy was complete."""
 
 
 class _Incoming:
-    """One copy that arrives."""
+    """The state of one incoming snapshot install."""
 
     def __init__(self, task: asyncio.Task[None] | None) -> None:
         self.task = task
         self.finishing = False
-        """It is being put in place."""
+        """Whether the copy is replacing the log, which cannot be cancelled."""
         self.kept = False
-        """By a task of its own: the one that received it is over."""
+        """Whether a separate task is installing a partial copy, after the receiving task ended."""
 
 
 class InstallReceiver:
-    """Receives copies.
+    """Receives the snapshot installs of all groups of a node.
 
-    Invariant: `_incoming` holds the one copy of a group that is under way, and that group's
-    `installing` is true exactly while it does.
+    Invariant: `_incoming` holds at most one running install per group. The group's `installing` is
+    true exactly while it has one.
     """
 
     def __init__(
@@ -104,7 +107,7 @@ class InstallReceiver:
         try:
             await ended if task is not None else None
         finally:
-            # A copy that is being put in place ends by itself.
+            # A copy that is already replacing the log must run to completion.
             current = self._incoming.get(begin.group_id)
             if current is None or current.task is not task or not current.finishing:
                 await end(task)
@@ -132,7 +135,7 @@ class InstallReceiver:
         except (_Refused, LogCorrupt) as refused:
             await _try_to_send(bulk, _failure(begin, group, str(refused)))
         except (CallFailed, ReplicationError):
-            pass  # the stream broke, or the storage did and says so itself
+            pass  # The stream broke, or the storage failed and reports that itself.
         finally:
             if not ended.done():
                 ended.set_result(None)
@@ -189,7 +192,9 @@ class InstallReceiver:
         incoming: _Incoming,
         failure: BaseException,
     ) -> bool:
-        """Put what came of a copy that broke off in place; False: it is of no use."""
+        """Start installing the received part of an interrupted copy. Return False if it is
+        unusable.
+        """
         broke_off = isinstance(failure, (CallFailed, _BrokeOff, asyncio.CancelledError))
         if not broke_off or not _may_keep(group, begin, installer):
             return False
@@ -198,7 +203,7 @@ class InstallReceiver:
             try:
                 await self._put_in_place(group, installer)
             except ReplicationError:
-                pass  # the storage failed, and says so itself
+                pass  # The storage failed and reports that itself.
             else:
                 _LOG.info("copy_kept", extra={"group": group.group_id, "end": group.log.end.end})
             finally:
@@ -206,7 +211,7 @@ class InstallReceiver:
 
         incoming.finishing = incoming.kept = True
         if self._tasks.start(work(), f"keep the copy of group {group.group_id}") is None:
-            incoming.finishing = incoming.kept = False  # The node stops.
+            incoming.finishing = incoming.kept = False  # The node is stopping.
         return incoming.kept
 
     def _forget(self, group: Group) -> None:
@@ -220,7 +225,7 @@ class InstallReceiver:
 
 
 def _admit(group: Group, node_id: NodeId, begin: InstallBegin) -> None:
-    """Follow the sender's term, and check that the copy may replace the log."""
+    """Adopt the sender's term, and check that the copy may replace the log."""
     if begin.to != group.replica_id:
         raise _Refused(f"replica {begin.to} is not here: replica {group.replica_id} is")
     if begin.term < group.term or not group.accepts_from(begin.sender, node_id):
@@ -247,9 +252,12 @@ def _check_still(group: Group, begin: InstallBegin) -> None:
 
 
 def _may_keep(group: Group, begin: InstallBegin, installer: LogInstaller) -> bool:
-    """What came of the copy may take the place of the log: it is committed, as the snapshot install
-    is, and reaches beyond all that the log holds. It need not be of the present term for that. A
-    replica that forgot what it acknowledged needs all of the copy."""
+    """Return whether the received part of a copy may replace the log.
+
+    That part is committed, like the whole copy, so it need not be from the current term. It must
+    extend beyond everything in the log. A replica that has lost acknowledged entries needs the
+    whole copy.
+    """
     log, end = group.log, installer.end.end
     fit = group.failed is None and group.role is Role.FOLLOWER and not log.lost
     damaged = log.needs_install or group.core.needs_install
@@ -258,8 +266,10 @@ def _may_keep(group: Group, begin: InstallBegin, installer: LogInstaller) -> boo
 
 
 def _may_go_on(log: ReplicaLog, begin: InstallBegin) -> bool:
-    """The log reaches beyond the copy, and what it has there may be the leader's, too. It is not
-    where the logs have parted already."""
+    """Return whether the log extends beyond the copy with entries that the leader may also have.
+
+    The leader cannot have them if the logs already diverge at the copy's start.
+    """
     if log.end.end <= begin.end:
         return False
     start = begin.start

@@ -1,13 +1,15 @@
-"""Copies committed logs to replicas that are blank or too far behind: the leader's side.
+"""The leader's side of a snapshot install: copying the committed log to an empty or lagging
+replica.
 
-What is copied is [start, commit) as of the beginning, with the state machine's snapshot when there
-is one; then the log begins where the snapshot ends. At most `installs_max` copies run on the node
-and one to each peer; at most `install_window_bytes` are unanswered.
+The copy covers [start, commit) as of the moment the install begins. If the state machine has a
+snapshot, the copy includes it, and the copied log begins where the snapshot ends. A node runs at
+most `installs_max` installs at a time, and only one per peer. At most `install_window_bytes` of an
+install are unacknowledged.
 
-Until an entry of its own term is committed, a leader's commit may lie below what earlier leaders
-committed. Its copies say so (`unconfirmed`), and a replica that such a copy could take acknowledged
-entries from does not take it. It is sent all the same: one that has nothing to lose may be the one
-that is lacking for that first commit.
+Until a leader has committed an entry of its own term, its commit offset may be below what earlier
+leaders committed. It marks its copies as `unconfirmed` during that time, and a replica that could
+lose acknowledged entries refuses them. The leader sends them nevertheless, because a replica that
+has nothing to lose may be the one that it needs for that first commit.
 """
 
 from __future__ import annotations
@@ -34,21 +36,20 @@ from replication.transport.wire import ProtocolError
 from replication.types import LogPosition, Membership, NodeId, Offset, ReplicaId, Term
 
 _ANSWER_TIMEOUT_S = 30.0
-"""A receiver that takes longer for its next answer (an fsync of the snapshot install included) is
-given up."""
+"""How long the sender waits for each response, including the one that follows the final fsync."""
 
 
 _LOG = logging.getLogger(__name__)
 
 
 class InstallRefused(Exception):
-    """The receiver does not take the copy, or this node leads no more."""
+    """The receiver refused the copy, or this node no longer leads."""
 
 
 class InstallSender:
-    """Sends copies.
+    """Sends the snapshot installs of all groups of a node.
 
-    Invariant: `_busy` holds a lock for each peer that a copy was ever sent to.
+    Invariant: `_busy` holds a lock for each peer to which a copy was ever sent.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class InstallSender:
         self._busy: dict[NodeId, asyncio.Lock] = {}
 
     def begin(self, group: DrivenReplica, to: ReplicaId) -> None:
-        """Carry out BeginInstall; InstallSucceeded or InstallFailed follows."""
+        """Carry out BeginInstall in a task, which later steps InstallSucceeded or InstallFailed."""
         self._tasks.start(self._copy(group, to, group.term), f"copy group {group.group_id}")
 
     async def _copy(self, group: DrivenReplica, to: ReplicaId, term: Term) -> None:
@@ -87,7 +88,7 @@ class InstallSender:
                 InstallRefused,
                 OffsetOutOfRange,
                 ProtocolError,
-                LogCorrupt,  # which the log's owner has heard of, and repairs
+                LogCorrupt,  # The log's owner has been notified and repairs it.
             ) as error:
                 _LOG.warning(
                     "copy_failed",
@@ -97,7 +98,7 @@ class InstallSender:
                 if group.leads(term):
                     group.step(InstallSucceeded(to, end))
                 return
-        # The core begins again when the peer answers: not at once, if it keeps failing.
+        # The core retries as soon as the peer responds, so back off before reporting the failure.
         pause_ms = self._settings.retry_interval_ms * (1 + self._random.random())
         await asyncio.sleep(pause_ms / 1_000)
         if group.leads(term):
@@ -106,7 +107,7 @@ class InstallSender:
     async def _copy_to(
         self, group: DrivenReplica, to: ReplicaId, node_id: NodeId, term: Term
     ) -> LogPosition:
-        """Send one copy; returns the position it ends at."""
+        """Send one copy, and return the position at which it ends."""
         self._check(group, term)
         log = group.log
         snapshot = await log.load_snapshot()
@@ -116,7 +117,7 @@ class InstallSender:
             log_state = log.log_state(start.end)
         else:
             start = snapshot[0]
-        # What a snapshot covers is committed, though this leader may not have heard so yet.
+        # A snapshot covers only committed entries, even if this leader's commit offset is lower.
         end = max(group.commit_end, start.end)
         end_term = log.term_at(end)
         if end_term is None:
@@ -176,7 +177,7 @@ class InstallSender:
 
 
 class _Copy:
-    """One copy under way.
+    """The flow control state of one outgoing snapshot install.
 
     Invariant: `_sent - _received` never exceeds the window by more than one chunk.
     """
@@ -202,7 +203,7 @@ class _Copy:
         )
 
     async def wait_done(self) -> None:
-        """Until the receiver has it all, durably."""
+        """Wait until the receiver has durably stored the whole copy."""
         while not (await self._answer()).done:
             pass
 
@@ -220,7 +221,7 @@ class _Copy:
 
 
 def membership_at(group: DrivenReplica, offset: Offset) -> Membership:
-    """The membership in force at `offset`: of the last entry below it."""
+    """Return the configuration in effect at `offset`, which is the last one appended below it."""
     memberships = group.log.memberships
     found = memberships[0][1]
     for at, membership in memberships[1:]:

@@ -1,16 +1,17 @@
-"""Which nodes live, and which groups that keeps quiet: one heartbeat per node pair.
+"""Failure detection with one heartbeat per pair of nodes, which covers all their groups.
 
-Two questions are answered apart, because networks fail one way:
-- as a follower: was the leader's node *heard* within the election timeout, in a heartbeat that
-  speaks for this group? If not, the group's election is scheduled.
-- as a leader: did the follower's node *answer* within it, and does it follow this group? The
-  live set decides CheckQuorum.
+A network can fail in one direction only, so two questions are answered separately:
 
-Both cost nothing for a group while nothing changes. A node whose control stream broke is given
-three heartbeat intervals to come back instead of the whole timeout: a killed process is found
-quickly, and if only the stream broke, the other replicas refuse the pre-vote.
+- For a follower: did a heartbeat that covers this group *arrive* from the leader's node within the
+  election timeout? If not, an election is scheduled for the group.
+- For a leader: did the follower's node *respond* within the election timeout, and does it follow
+  this group? CheckQuorum uses the resulting set of live peers.
 
-Time in which this process did not run (a pause, a long step) does not count as silence.
+Neither check costs anything per group while nothing changes. A node whose control stream broke has
+three heartbeat intervals to return, instead of the whole timeout. A killed process is thus detected
+quickly. If only the stream broke, the other replicas deny the pre-vote.
+
+Time in which this process did not run (a pause or a long step) does not count as silence.
 """
 
 from __future__ import annotations
@@ -29,36 +30,39 @@ _NEVER = float("-inf")
 
 
 class LivenessListener(Protocol):
-    """What liveness tells of groups, and asks."""
+    """Receives the consequences that changes in the liveness of nodes have for groups."""
 
     def follow_led(self, node_id: NodeId, led: LedGroup) -> Term | None:
-        """A node leads a group: None when the local replica follows it, else its own term (0: no
-        such replica)."""
+        """Handle a node's claim to lead a group.
+
+        Return None if the local replica follows that leader. Otherwise return the local replica's
+        term, or 0 if there is no such replica.
+        """
         ...
 
     def leader_lapsed(self, group_id: GroupId) -> None:
-        """The leader's node is silent, or began anew: elect another soon."""
+        """Schedule an early election, because the leader's node is silent or has restarted."""
         ...
 
     def leader_dropped(self, group_id: GroupId) -> None:
-        """The leader's node says that it does not lead the group any more."""
+        """Handle a report from the leader's node that it no longer leads the group."""
         ...
 
     def live_peers_changed(self, group_id: GroupId) -> None:
-        """A group that this node leads gained or lost live peers."""
+        """Handle a change in the live peers of a group that this node leads."""
         ...
 
     def higher_term_seen(self, group_id: GroupId, term: Term) -> None:
-        """A peer's replica is in a later term than the one this node leads in."""
+        """Handle a report that a peer's replica is in a later term than the local leader."""
         ...
 
     def peer_restarted(self, node_id: NodeId, group_id: GroupId) -> None:
-        """A node with a replica of a group that this node leads began anew."""
+        """Handle the restart of a node that has a replica of a group which this node leads."""
         ...
 
 
 class _Peer:
-    """One other node."""
+    """The liveness state of one other node."""
 
     __slots__ = (
         "answered_ms",
@@ -78,17 +82,18 @@ class _Peer:
         self.answered_ms = _NEVER
         self.suspect_ms: float | None = None
         self.boot_id = 0
-        """Of its last answer; 0 before the first."""
+        """The boot id in the node's last response, or 0 before the first."""
         self.answers = False
-        """Answered within the timeout, as of the last look."""
+        """Whether the node had responded within the timeout, at the last check."""
         self.hears = False
-        """Was heard within the timeout, as of the last look."""
+        """Whether a heartbeat of the node had arrived within the timeout, at the last check."""
 
 
 class Liveness:
-    """The node's view of the others.
+    """Sends this node's heartbeats, and tracks which other nodes are live.
 
-    Invariant: `answers` and `hears` change only together with the calls that tell the groups.
+    Invariant: a peer's `answers` and `hears` change only together with the calls that notify the
+    groups.
     """
 
     def __init__(
@@ -115,23 +120,23 @@ class Liveness:
         self._silent = False
 
     def start(self) -> None:
-        """Begin to beat."""
+        """Start sending heartbeats."""
         self._last_beat_ms = self._clock.monotonic_ms()
         self._beat()
 
     def stop(self) -> None:
-        """Fall silent."""
+        """Stop sending heartbeats."""
         self._silent = True
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    # -- what the groups of this node tell -----------------------------------------------------
+    # -- updates from local groups -------------------------------------------------------------
 
     def lead(
         self, group_id: GroupId, term: Term, leader: ReplicaId, nodes: tuple[NodeId, ...]
     ) -> None:
-        """This node leads the group towards `nodes`, and towards no other."""
+        """Add a group that this node leads to the heartbeats for exactly the given nodes."""
         for node_id in nodes:
             self._peer(node_id).led.add(group_id, term, leader)
         for node_id, peer in self._peers.items():
@@ -139,41 +144,43 @@ class Liveness:
                 peer.led.remove(group_id)
 
     def unlead(self, group_id: GroupId) -> None:
-        """This node does not lead the group."""
+        """Remove a group that this node no longer leads from all heartbeats."""
         for peer in self._peers.values():
             peer.led.remove(group_id)
 
     def unfollow(self, group_id: GroupId, node_id: NodeId) -> None:
-        """The local replica does not follow that node's any more."""
+        """Record that the local replica no longer follows the leader on that node."""
         self._peer(node_id).followed.unfollow(group_id)
 
-    # -- what the groups of this node ask ------------------------------------------------------
+    # -- queries from local groups -------------------------------------------------------------
 
     def heard(self, node_id: NodeId) -> bool:
-        """The node was heard within the election timeout, as of now."""
+        """Return whether a heartbeat of the node has arrived within the election timeout."""
         peer = self._peers.get(node_id)
         return peer is not None and self._hears(peer, self._clock.monotonic_ms())
 
     def boot_of(self, node_id: NodeId) -> int:
-        """Boot id of the process that is heard under the node's id, as of now; 0: none. One whose
-        stream ended may be dead, and does not count."""
+        """Return the boot id of the process that is sending the node's heartbeats, or 0 if none is.
+
+        A process whose stream has ended does not count, because it may be dead.
+        """
         peer = self._peers.get(node_id)
         if peer is None or peer.suspect_ms is not None:
             return 0
         return peer.followed.boot_id if self._hears(peer, self._clock.monotonic_ms()) else 0
 
     def answers(self, node_id: NodeId, group_id: GroupId) -> bool:
-        """The node answered within the election timeout and does not refuse the group."""
+        """Return whether the node responded within the election timeout and accepts the group."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.answers and group_id not in peer.led.refused
 
     def led_towards(self, node_id: NodeId) -> list[GroupId]:
-        """Groups that this node leads and the other has a replica of."""
+        """Return the groups that this node leads and that have a replica on the other node."""
         peer = self._peers.get(node_id)
         return [] if peer is None else peer.led.groups()
 
     def live_nodes(self) -> list[NodeId]:
-        """Nodes that were heard or that answered within the timeout."""
+        """Return the nodes that sent a heartbeat or a response within the timeout."""
         now_ms = self._clock.monotonic_ms()
         return [
             node_id
@@ -181,10 +188,10 @@ class Liveness:
             if now_ms - max(peer.heard_ms, peer.answered_ms) < self._timeout_ms
         ]
 
-    # -- what arrives --------------------------------------------------------------------------
+    # -- incoming messages ---------------------------------------------------------------------
 
     def heartbeat_received(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
-        """A peer's heartbeat."""
+        """Process a peer's heartbeat, and return the response."""
         peer = self._peer(node_id)
         followed = peer.followed
         if followed.boot_id not in {0, heartbeat.boot_id}:
@@ -207,7 +214,7 @@ class Liveness:
         return followed.answer(self._boot_id, refusals)
 
     def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
-        """The answer to one of ours."""
+        """Process a peer's response to this node's heartbeat."""
         peer = self._peer(node_id)
         led = peer.led
         if peer.boot_id not in {0, answer.boot_id}:
@@ -223,7 +230,7 @@ class Liveness:
                 self._listener.live_peers_changed(group_id)
 
     def peer_answered(self, node_id: NodeId) -> None:
-        """The node answered something on the control stream."""
+        """Record that the node sent a response of any kind on the control stream."""
         peer = self._peer(node_id)
         peer.answered_ms = self._clock.monotonic_ms()
         if not peer.answers:
@@ -232,12 +239,12 @@ class Liveness:
                 self._listener.live_peers_changed(group_id)
 
     def inbound_lost(self, node_id: NodeId) -> None:
-        """The node's control stream to us ended."""
+        """Mark the node as suspect, because its control stream to this node has ended."""
         peer = self._peer(node_id)
         if peer.suspect_ms is None:
             peer.suspect_ms = self._clock.monotonic_ms()
 
-    # -- the beat ------------------------------------------------------------------------------
+    # -- the heartbeat timer -------------------------------------------------------------------
 
     def _beat(self) -> None:
         now_ms = self._clock.monotonic_ms()
@@ -266,7 +273,7 @@ class Liveness:
                     self._listener.live_peers_changed(group_id)
 
     def know(self, node_id: NodeId) -> None:
-        """A node that is beaten for from now on."""
+        """Send heartbeats to this node from now on."""
         self._peer(node_id)
 
     def _peer(self, node_id: NodeId) -> _Peer:
@@ -288,7 +295,7 @@ class Liveness:
         return now_ms - peer.suspect_ms < _SUSPICION_INTERVALS * self._interval_ms
 
     def _lapse(self, peer: _Peer) -> None:
-        """The node is silent or began anew: what it led is led by nobody, as far as is known."""
+        """Treat the groups that a silent or restarted node led as leaderless."""
         peer.hears = False
         for group_id in peer.followed.forget():
             self._listener.leader_lapsed(group_id)

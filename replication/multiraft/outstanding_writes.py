@@ -1,7 +1,8 @@
-"""Which groups wait for the disk, and since when: a leader whose disk stalls steps down.
+"""Tracks how long groups have waited for the disk, so that leaders step down when it stalls.
 
-Writes become durable in batches for all groups of a node, so the oldest wait tells of the disk
-and not of one group (etcd issue 7617: a leader that can not write keeps its followers quiet).
+Writes become durable in batches that span all groups of a node, so the longest wait describes the
+disk and not one group. Without this check, a leader that cannot write would still keep its
+followers from campaigning (etcd issue 7617).
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ from replication.types import GroupId
 
 
 class OutstandingWrites:
-    """Groups with writes that are not durable.
+    """The groups that have writes which are not durable yet, with the time since which each waits.
 
-    Invariant: `_since` is ordered by time, because every change puts the group last.
+    Invariant: `_since` is ordered by time, because every change moves the group to the end.
     """
 
     def __init__(self) -> None:
@@ -22,25 +23,25 @@ class OutstandingWrites:
         return len(self._since)
 
     def began(self, group_id: GroupId, now_ms: float) -> None:
-        """The group made a write; the first of several counts."""
+        """Record a write of the group. If it is already waiting, the earlier time is kept."""
         if group_id not in self._since:
             self._since[group_id] = now_ms
 
     def completed(self, group_id: GroupId, now_ms: float, *, all_durable: bool) -> None:
-        """Some of its writes, or all, are durable."""
+        """Record that some or all of the group's writes are durable."""
         self._since.pop(group_id, None)
         if not all_durable:
             self._since[group_id] = now_ms
 
     def forget(self, group_id: GroupId) -> None:
-        """The group is gone."""
+        """Stop tracking a group that has stopped."""
         self._since.pop(group_id, None)
 
     def oldest_ms(self) -> float | None:
-        """Since when the longest wait lasts; None when nothing waits."""
+        """Return the time at which the longest wait began, or None if no write is pending."""
         return next(iter(self._since.values()), None)
 
     def shift(self, by_ms: float) -> None:
-        """Time in which the process did not run does not count."""
+        """Discount a period of `by_ms` in which the process did not run."""
         for group_id in self._since:
             self._since[group_id] += by_ms

@@ -1,4 +1,4 @@
-"""Proposals of one leadership that wait for their commit."""
+"""Tracks a leader's proposals until they commit."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from replication.types import Offset
 
 
 class PendingProposals:
-    """In log order.
+    """The uncommitted proposals of one group, in log order.
 
-    Invariant: ends ascend; `uncommitted_bytes` is the sum of the sizes held.
+    Invariant: their ends ascend, and `uncommitted_bytes` is the sum of their sizes.
     """
 
     __slots__ = ("_pending", "uncommitted_bytes")
@@ -25,14 +25,14 @@ class PendingProposals:
         return len(self._pending)
 
     def add(self, end: Offset, size_bytes: int) -> asyncio.Future[None]:
-        """A future that ends when everything below `end` is committed."""
+        """Add a proposal, and return a future that completes when it is committed up to `end`."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._pending.append((end, size_bytes, future))
         self.uncommitted_bytes += size_bytes
         return future
 
     def commit(self, end: Offset) -> int:
-        """Everything below `end` is committed; returns the bytes that were waiting for it."""
+        """Complete the proposals that end at or below `end`, and return their size in bytes."""
         freed = 0
         pending = self._pending
         done = bisect_left(pending, (end + 1,))
@@ -45,7 +45,7 @@ class PendingProposals:
         return freed
 
     def fail(self, error: Callable[[], Exception]) -> int:
-        """None of them will be reported any more; returns the bytes that were waiting."""
+        """Fail all proposals, and return their total size in bytes."""
         freed, self.uncommitted_bytes = self.uncommitted_bytes, 0
         pending, self._pending = self._pending, []
         for _, _, future in pending:
@@ -54,7 +54,7 @@ class PendingProposals:
 
 
 def fail(future: asyncio.Future[None] | asyncio.Future[Offset], error: Exception) -> None:
-    """End a future with an error that nobody is obliged to look at."""
+    """Fail a future, and suppress asyncio's warning if nobody retrieves the exception."""
     if not future.done():
         future.set_exception(error)
         future.exception()

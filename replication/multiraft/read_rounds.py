@@ -1,8 +1,8 @@
-"""Linearizable reads in rounds: one confirmation of leadership serves all that wait.
+"""Batches linearizable reads into rounds, so that one confirmation of leadership serves many reads.
 
-A read may not join a round that began before the read did: its commit end might be older than
-what the reader already knows to be committed. So at most one round is under way for each group,
-and those who come meanwhile share the next.
+A read must not join a round that began before it, because that round's commit offset may be older
+than what the reader already knows to be committed. Each group therefore runs one round at a time,
+apart from retries, and the reads that arrive meanwhile share the next round.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from replication.types import Offset
 
 
 class ReadRounds:
-    """Rounds of one group.
+    """The ReadIndex rounds of one group.
 
-    Invariant: `_running` maps contexts, ascending, to those who wait for them; contexts are never
-    reused by a replica.
+    Invariant: `_running` maps contexts, in ascending order, to the futures of their readers. A
+    replica never reuses a context.
     """
 
     __slots__ = ("_begin", "_context", "_next", "_running", "_scheduled")
@@ -34,7 +34,7 @@ class ReadRounds:
         return bool(self._running) or self._next is not None
 
     def join(self) -> asyncio.Future[Offset]:
-        """The future of the next round, shared: wait through a shield."""
+        """Return the future of the next round. It is shared, so wait through `asyncio.shield`."""
         if self._next is None:
             loop = asyncio.get_running_loop()
             self._next = loop.create_future()
@@ -44,26 +44,26 @@ class ReadRounds:
         return self._next
 
     def retry(self) -> None:
-        """The round under way may have lost its probes: a new one confirms it too."""
+        """Start another round in case the running one lost its probes. It confirms both rounds."""
         if self._running and not self._scheduled:
             self._start(self._next or asyncio.get_running_loop().create_future())
 
     def ready(self, context: int, commit_end: Offset) -> None:
-        """The round was confirmed."""
+        """Complete a round whose leadership was confirmed."""
         future = self._running.pop(context, None)
         if future is not None and not future.done():
             future.set_result(commit_end)
         self._follow_up()
 
     def refused(self, context: int, error: Exception) -> None:
-        """The round was refused."""
+        """Fail a round that the core refused."""
         future = self._running.pop(context, None)
         if future is not None:
             fail(future, error)
         self._follow_up()
 
     def fail(self, error: Callable[[], Exception]) -> None:
-        """Nobody here can answer."""
+        """Fail all running and waiting reads."""
         waiting = [*self._running.values(), *([self._next] if self._next is not None else [])]
         self._running, self._next = {}, None
         for future in waiting:

@@ -1,17 +1,18 @@
-"""Steps one replica's core and carries out its effects: the one interpreter.
+"""Steps the core of one replica and carries out its effects. No other code interprets effects.
 
-Events that arise while effects are carried out are queued, never stepped in between, and
-observers are told after all effects of an event are done: what an observer does (propose, say)
-finds log and core in agreement.
+An event that arises while effects are being carried out is queued until they are done. Observers
+are notified only after all effects of an event, so an observer that proposes, for example, finds
+the log and the core consistent.
 
-The driver's duties: effects in order; a message leaves when the write it names is durable; a
-disk without room is asked before the core gives an entry its place. A surprise while effects are
-carried out (a bug, a damaged log) stops the group: log and core may differ from then on.
+The driver carries out effects in order, and sends a message only when the write that it names is
+durable. The disk is checked for space before the core assigns offsets to an entry. An exception
+during the effects (a bug or a damaged log) stops the group, because the log and the core may then
+disagree.
 
-Queues of a replica, here and elsewhere, are lists: a node has thousands, nearly all of them empty,
-and an empty deque takes 760 bytes.
+A replica's queues, here and in other modules, are lists. A node has thousands of them, nearly all
+empty, and an empty deque takes 760 bytes.
 
-Neighbours: `Group` below it in the file tree gives roles and requests their meaning.
+The subclass `Group` handles the effects that concern roles and requests.
 """
 
 from __future__ import annotations
@@ -66,16 +67,17 @@ from replication.types import (
 )
 
 _LEARNED_NODES_MAX = 64
-"""Senders that the membership does not name (yet) whose nodes are remembered."""
+"""The most senders outside the current configuration whose nodes are remembered."""
 
 Frames = tuple[bytes, ...]
 
 
 class ReplicaDriver(ABC):
-    """One replica and its log.
+    """Connects the Raft core of one replica to its log and to the network.
 
-    Invariant: `role`, `term`, `leader_replica` and `commit_end` show what effects said, in order;
-    `_written >= _durable` are the core's newest write and its newest durable one.
+    Invariant: `role`, `term`, `leader_replica` and `commit_end` reflect the effects carried out so
+    far, in order. `_written` is the core's newest write and `_durable` its newest durable write, so
+    `_written >= _durable`.
     """
 
     def __init__(self, log: ReplicaLog, node: NodeContext) -> None:
@@ -91,7 +93,7 @@ class ReplicaDriver(ABC):
         self.commit_end: Offset = log.start.end
         self.failed: Exception | None = None
         self.copied: dict[ReplicaId, Offset] = {}
-        """Of copies under way: the end of what was sent."""
+        """For each running snapshot install, the end of the entries sent so far."""
         self.core = RaftReplica(
             self.replica_id,
             log.hard_state,
@@ -138,7 +140,7 @@ class ReplicaDriver(ABC):
                     counted(event)
                 for effect in self.core.step(event):
                     self._carry_out(effect, event, frames)
-        except Exception as error:  # a half-done step must not go on
+        except Exception as error:  # The replica must not continue after a partial step.
             self._events.clear()
             self.node.group_failed(self.group_id, error)
         finally:
@@ -255,7 +257,7 @@ class ReplicaDriver(ABC):
         self.node.budget.received(size)
 
     def write_completed(self, write: WriteSequence) -> None:
-        """This write of the log, and every earlier one, is durable."""
+        """Handle the completion of this write and all earlier ones, and release held messages."""
         if self.failed is not None or write <= self._durable:
             return
         self._durable = write
@@ -290,12 +292,12 @@ class ReplicaDriver(ABC):
             self.node.peers.send(node_id, self.group_id, message)
 
     def node_of(self, replica_id: ReplicaId) -> NodeId | None:
-        """Node of a replica, by the membership or by what it sent."""
+        """Return a replica's node, from the configuration or from the replica's own messages."""
         node_id = self._nodes.get(replica_id)
         return self._learned.get(replica_id) if node_id is None else node_id
 
     def accepts_from(self, sender: ReplicaId, node_id: NodeId) -> bool:
-        """The sender lives on that node; one that the membership does not name is believed."""
+        """Return whether the sender is on that node. A sender that is not a member is trusted."""
         known = self._nodes.get(sender)
         if known is not None:
             return known == node_id
@@ -312,7 +314,7 @@ class ReplicaDriver(ABC):
     # -- observers -----------------------------------------------------------------------------
 
     def add_observer(self, observer: GroupObserver) -> None:
-        """It hears of what happens from now on."""
+        """Register an observer, which is notified of all later changes."""
         self._observers.append(observer)
 
     def _note(self, tell: Callable[[GroupObserver], None]) -> None:
@@ -320,7 +322,9 @@ class ReplicaDriver(ABC):
             self._news.append(tell)
 
     def _tell(self) -> None:
-        """Tell observers, in order; what they cause is told after what they were told."""
+        """Notify the observers in order. Notifications that they cause are queued behind the
+        others.
+        """
         self._telling = True
         try:
             while self._news:
@@ -330,28 +334,28 @@ class ReplicaDriver(ABC):
         finally:
             self._telling = False
 
-    # -- the meaning of it, for a group --------------------------------------------------------
+    # -- implemented by Group ------------------------------------------------------------------
 
     @property
     @abstractmethod
     def leader(self) -> NodeId | None:
-        """Node that leads, as far as is known."""
+        """The leader's node, if it is known."""
 
     @abstractmethod
     def flush_commit(self) -> None:
-        """Tell followers of the commit."""
+        """Send the commit offset to the followers."""
 
     @abstractmethod
     def retry(self, now_ms: float) -> bool:
-        """Ask again what was not answered; true while something is waited for."""
+        """Repeat unanswered requests, and return whether any response is still outstanding."""
 
     @abstractmethod
     def stop(self, error: Exception | None) -> None:
-        """Take part no more."""
+        """Stop the replica."""
 
     @abstractmethod
     def leads(self, term: Term) -> bool:
-        """This replica leads in that term, still."""
+        """Return whether this replica still leads in `term`."""
 
     @abstractmethod
     def _role_changed(self, effect: RoleChanged) -> None: ...

@@ -1,6 +1,7 @@
-"""What callers of one group wait for: transfers, changes of membership, moves of the log's start.
+"""Tracks a group's pending leadership transfer, membership change and moves of the log's start.
 
-All end with LeadershipLost or NotLeader when leadership does; none is repeated here.
+When leadership ends, every request except a transfer fails with LeadershipLost or NotLeader.
+Nothing is retried here.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from replication.types import Membership, Offset
 
 
 class Requests:
-    """Futures of one group.
+    """The futures that the callers of one group wait for.
 
-    Invariant: at most one transfer and one membership change are awaited at a time.
+    Invariant: at most one transfer and one membership change are pending at a time.
     """
 
     __slots__ = ("_establishing", "_log_starts", "_membership", "_membership_target", "_transfer")
@@ -31,37 +32,37 @@ class Requests:
 
     @property
     def transferring(self) -> bool:
-        """A transfer is under way."""
+        """Whether a leadership transfer is in progress."""
         return self._transfer is not None
 
     def begin_transfer(self) -> asyncio.Future[None]:
-        """Ends when another replica leads."""
+        """Return a future that completes when another replica leads."""
         self._transfer = _future()
         return self._transfer
 
     def transferred(self) -> None:
-        """Another leads."""
+        """Complete the pending transfer, because another replica now leads."""
         if self._transfer is not None and not self._transfer.done():
             self._transfer.set_result(None)
 
     def end_transfer(self) -> None:
-        """Nobody waits for it any more."""
+        """Forget the transfer, because its caller no longer waits."""
         self._transfer = None
 
     # -- membership ----------------------------------------------------------------------------
 
     @property
     def changing(self) -> bool:
-        """A membership change is awaited."""
+        """Whether a membership change is pending."""
         return self._membership is not None
 
     def begin_change(self, target: Membership) -> asyncio.Future[None]:
-        """Ends when `target` is committed."""
+        """Return a future that completes when `target` is committed."""
         self._membership, self._membership_target = _future(), target
         return self._membership
 
     def membership_committed(self, membership: Membership) -> None:
-        """A configuration is committed; maybe the awaited one."""
+        """Complete the pending change if the committed configuration is its target."""
         target, future = self._membership_target, self._membership
         if future is not None and membership == target:
             self._membership, self._membership_target = None, None
@@ -69,7 +70,7 @@ class Requests:
                 future.set_result(None)
 
     def change_refused(self, error: Exception) -> None:
-        """The change was not taken up."""
+        """Fail the pending membership change."""
         future, self._membership, self._membership_target = self._membership, None, None
         if future is not None:
             fail(future, error)
@@ -77,20 +78,20 @@ class Requests:
     # -- forced recovery -----------------------------------------------------------------------
 
     def begin_establishing(self) -> asyncio.Future[None]:
-        """Ends when this replica leads and an entry of its term is committed."""
+        """Return a future that completes when this replica leads and has committed in its term."""
         future = _future()
         self._establishing.append(future)
         return future
 
     def established(self) -> None:
-        """It is so."""
+        """Complete the futures of `begin_establishing`."""
         waiting, self._establishing = self._establishing, []
         for future in waiting:
             if not future.done():
                 future.set_result(None)
 
     def fail_establishing(self, error: Exception) -> None:
-        """The replica takes part no more."""
+        """Fail the futures of `begin_establishing`, because the replica has stopped."""
         waiting, self._establishing = self._establishing, []
         for future in waiting:
             fail(future, error)
@@ -98,13 +99,13 @@ class Requests:
     # -- log start -----------------------------------------------------------------------------
 
     def begin_log_start(self, start: Offset) -> asyncio.Future[None]:
-        """Ends when a start at or above `start` is committed."""
+        """Return a future that completes when a log start at or above `start` is committed."""
         future = _future()
         self._log_starts.append((start, future))
         return future
 
     def log_start_committed(self, start: Offset) -> None:
-        """The log's start moved."""
+        """Complete the requests for a log start at or below `start`."""
         waiting, self._log_starts = self._log_starts, []
         for wanted, future in waiting:
             if wanted > start:
@@ -113,7 +114,7 @@ class Requests:
                 future.set_result(None)
 
     def fail(self, error: Callable[[], Exception]) -> None:
-        """Leadership ended: nothing but a transfer can still succeed."""
+        """Fail the pending requests after leadership has ended. A transfer may still succeed."""
         self.change_refused(error())
         waiting, self._log_starts = self._log_starts, []
         for _, future in waiting:

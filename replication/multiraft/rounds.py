@@ -1,4 +1,4 @@
-"""Work for some groups that is done together, a little later: one timer for the node."""
+"""Runs delayed work for many groups together, on one timer per node."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from replication.types import GroupId
 
 
 class Rounds:
-    """Groups that asked for the next round; no timer runs while there are none.
+    """Calls `act` for each group that has joined the next round, after a delay.
 
-    `act` returns whether the group wants the round after this one too.
+    `act` returns whether the group also joins the following round. No timer runs while no group has
+    joined.
     """
 
     def __init__(self, delay_ms: float, act: Callable[[GroupId], bool]) -> None:
@@ -25,7 +26,7 @@ class Rounds:
         return len(self._groups)
 
     def add(self, group_id: GroupId) -> None:
-        """Take part in the next round."""
+        """Add the group to the next round."""
         if self._stopped:
             return
         self._groups[group_id] = None
@@ -33,11 +34,11 @@ class Rounds:
             self._timer = asyncio.get_running_loop().call_later(self._delay_s, self._fire)
 
     def discard(self, group_id: GroupId) -> None:
-        """Take no part."""
+        """Remove the group from the next round."""
         self._groups.pop(group_id, None)
 
     def stop(self) -> None:
-        """No more rounds."""
+        """Cancel the next round and accept no more groups."""
         self._stopped = True
         self._groups.clear()
         if self._timer is not None:

@@ -1,4 +1,4 @@
-"""Times and bounds of replication on a node, with their ranges."""
+"""The timeouts and limits of replication on a node, and their valid ranges."""
 
 from __future__ import annotations
 
@@ -42,50 +42,56 @@ _RANGES: dict[str, tuple[float, float]] = {
 
 @dataclass(frozen=True, slots=True)
 class ReplicationSettings:
-    """All settings of the multi-raft driver. Raises SettingOutOfRange; ranges are in `_RANGES`."""
+    """The settings of the multi-Raft driver. A value outside `_RANGES` raises SettingOutOfRange."""
 
     election_timeout_ms: float = 1_000.0
-    """A node unheard for this long is taken for dead; also bounds a transfer of leadership and
-    the time a leader's disk may stall."""
+    """How long a node may be silent before it is considered dead.
+
+    It also limits a leadership transfer, and how long a leader's disk may stall.
+    """
     heartbeat_interval_ms: float = 100.0
-    """Between two heartbeats to a node; at most a third of the election timeout."""
+    """The time between two heartbeats to a node. It is at most a third of the election timeout."""
     commit_flush_ms: float = 4.0
-    """How long followers may stay uninformed of a commit when no entries go out."""
+    """How long the metadata leader waits before it sends a new commit offset without entries."""
     data_commit_flush_ms: float = 50.0
-    """The same for all groups but the metadata. By then the next entries have mostly told it; only
-    readers at followers wait for it."""
+    """The same delay for all other groups.
+
+    The next entries usually carry the commit offset sooner, and only clients that read from
+    followers wait for it.
+    """
     retry_interval_ms: float = 400.0
-    """A probe without an answer is repeated after this."""
+    """How long a leader waits before it repeats an unanswered probe."""
     elections_per_second: float = 1_000.0
-    """Elections this node begins after another one died: heartbeats go between them."""
+    """The rate at which elections start after a node failure, which leaves time for heartbeats."""
     append_bytes_max: int = 1 << 20
-    """Bytes of entries in one AppendEntries; one larger entry goes alone."""
+    """The most bytes of entries in one AppendEntries. A larger entry is sent on its own."""
     inflight_bytes_max: int = 8 << 20
-    """Unacknowledged bytes to one peer of one group."""
+    """The most unacknowledged bytes per group and peer."""
     pending_reads_max: int = 1_024
-    """Rounds of linearizable reads of a group that may wait."""
+    """The most rounds of linearizable reads that may be pending per group."""
     group_uncommitted_bytes_max: int = 16 << 20
-    """Proposed but uncommitted bytes of one group; above it proposals are Overloaded."""
+    """The most uncommitted bytes per group. Further proposals raise Overloaded."""
     node_uncommitted_bytes_max: int = 96 << 20
-    """The same for all groups that this node leads."""
+    """The most uncommitted bytes of all groups that this node leads."""
     node_unsynced_bytes_max: int = 48 << 20
-    """Bytes received from leaders and not yet fsynced; above it append streams are read no
-    further."""
+    """The most bytes received from leaders and not yet fsynced. Above it, append streams are
+    paused.
+    """
     peer_queue_bytes_max: int = 8 << 20
-    """Entries that wait for one peer's stream; above it groups wait for room."""
+    """The most bytes of entries queued for one peer's stream. Above it, groups wait for room."""
     log_reads_max: int = 16
-    """Reads of logs from disk, for peers that are behind, at the same time."""
+    """The most concurrent disk reads for peers that are catching up."""
     installs_max: int = 2
-    """Copies of logs this node sends at the same time; one at a time for each peer."""
+    """The most snapshot installs that this node sends at a time. Each peer gets one at a time."""
     install_chunk_bytes: int = 1 << 20
     install_window_bytes: int = 8 << 20
-    """Bytes of a copy that may be unanswered."""
+    """The most unacknowledged bytes of one snapshot install."""
     install_snapshot_bytes_max: int = 128 << 20
-    """Largest snapshot that is taken from a leader."""
+    """The size of the largest snapshot that is accepted from a leader."""
     announced_groups_max: int = 1_000_000
-    """Groups whose announced leaders are remembered; the longest known goes first."""
+    """The most groups whose announced leaders are remembered. The oldest entry is evicted first."""
     disk_full_pause_ms: float = 1_000.0
-    """After a full disk refused an entry, further ones are refused without asking it."""
+    """How long entries are refused without checking the disk, after a full disk refused one."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -102,7 +108,7 @@ class ReplicationSettings:
             )
 
     def raft_limits(self) -> RaftLimits:
-        """What of it bounds the core."""
+        """Return the settings that apply to the Raft core."""
         return RaftLimits(
             append_bytes_max=self.append_bytes_max,
             inflight_bytes_max=self.inflight_bytes_max,
@@ -110,7 +116,7 @@ class ReplicationSettings:
         )
 
     def transport(self) -> TransportSettings:
-        """What of it bounds the transport."""
+        """Return the settings that apply to the transport."""
         return TransportSettings(
             connect_timeout_ms=max(self.election_timeout_ms, 500.0),
             stall_timeout_ms=2 * self.election_timeout_ms,

@@ -1,89 +1,105 @@
 """The Raft core: one replica of one group, without I/O, clock or randomness.
 
-`RaftReplica.step(event) -> list[Effect]` (`replica`). What goes in is in `events`, what comes out
-in `effects`, what replicas say to each other in `messages`. Everything else is inside:
+The entry point is `RaftReplica.step(event) -> list[Effect]` in `replica`. `events` defines its
+input, `effects` its output, and `messages` what replicas send to each other. The driver
+(`replication/multiraft`) supplies the events and carries out the effects. Section numbers refer to
+the Raft thesis.
 
-| module | its one idea |
+| module | responsibility |
 |---|---|
-| `replica` | who acts on which event; changes of role |
-| `readable` | what can be read between steps |
-| `replica_state` | term, vote, log, commit: what every role shares |
-| `elections` | who gets a vote, who has won |
-| `recovery_epochs` | going on without a majority that is gone for good |
-| `following` | a follower takes entries |
-| `leadership` | a leader commits, reads, hands over, changes members |
-| `replication_flow`, `progress` | what a leader sends to which peer |
-| `term_table` | terms by offset; where two logs part |
-| `pending_writes` | how far the log is durable, truncations included |
-| `quorum`, `membership_change`, `reads`, `limits` | as they are called |
+| `replica` | dispatching events, and changes of role |
+| `readable` | the state that may be read between steps |
+| `replica_state` | the state that all roles share: term, vote, log and commit offset |
+| `elections` | granting and counting votes |
+| `recovery_epochs` | forced recovery after the permanent loss of a majority |
+| `following` | the follower's handling of AppendEntries |
+| `leadership` | the leader's commits, reads, transfers and membership changes |
+| `replication_flow`, `progress` | what the leader sends to each peer |
+| `term_table` | the term at each offset, and where two logs diverge |
+| `pending_writes` | how far the log is durable, allowing for truncations |
+| `quorum`, `membership_change`, `reads`, `limits` | majorities, configurations, ReadIndex and limits |
 
 The driver's duties
 -------------------
-1. One step at a time. Carry out all effects of a step, in their order, before the next step;
-   observers that react by proposing wait until then.
-2. A write effect is handed to the log at once (a read sees it), and carries its WriteSequence.
-   Writes become durable in that order; report the newest durable one by WriteCompleted after the
-   step that asked for it. When one can not be taken (disk full, disk failed), drop this core and
-   the rest of its effects; build a new one from the recovered log.
-3. `Send` waits until the write `after` is durable (0, or durable already: at once). It may go out
-   late; a message may be lost, doubled or reordered (except as 5 says). A receiver that is not a
-   member in `membership` any more (a removed replica's vote request) is answered where the request
-   came from, or not at all.
-4. `SendEntries` is carried out when the stream to the peer is up, at once or later, and is then
-   answered by EntriesSent in the same turn. The AppendEntries carries `term`, `commit_end` and
-   `start.end` of the core at that moment. Where there is nothing to read, send nothing and answer
-   `last == previous`. Forget it when the term changed meanwhile, the replica leads no more, or the
-   peer left `membership`; BeginInstall too.
-5. AppendEntries and their answers travel in order, and arrive, or the stream breaks: then step
-   PeerDisconnected and forget the SendEntries that was waiting (the step may ask anew; that one
-   waits for the next stream). Also when the peer's node could not take an AppendEntries.
-   Answers that were sent on a stream that broke before the peer restarted are dropped.
-6. Watch time: ElectionTimeout after a randomised time without the leader; TransferExpired an
-   election timeout after TransferLeadership; CommitFlush a few ms after NotifyCommit. Time out
-   reads: a lost probe is not repeated.
-7. Watch nodes: LivePeersChanged whenever the set changes, and once after RoleChanged to leader;
-   LeaderHeard when a node heartbeat names a leader that this replica does not follow in that term;
-   HigherTermSeen when a peer refuses the own heartbeat; `leader_live` with every message;
-   LeaderAnnounced when a node says it leads the group in a later recovery epoch. A heartbeat that
-   `is_ignored` is refused without telling the own term.
-8. AppendEntries given to `step` have passed their checks: entries connect to each other, and the
-   first to `previous`. `AppendReceived.first` refers to the message just stepped.
-9. ForceMembership only by the will of an operator, while a majority is not live
-   (`recovery_epochs`). BeginInstall is answered, in the end, by InstallSucceeded or InstallFailed
-   (not at once: back off). The receiver finishes a copy only if it ends at or above its
-   `commit_end` or it `needs_install`, and steps LogInstalled in the turn in which the log is
-   replaced, with no write effect of this core outstanding in between.
-   CopyWanted when part of the log can be repaired in no other way; again, if no copy came. A copy
-   of a leader that is not `established` is refused by a receiver that `needs_install`, or whose log
-   reaches beyond it and may still be the leader's; any copy, when that log holds more of its term.
-10. LogReleased when the log was trimmed for any reason but LogStartCommitted: what lies below is
-   committed, whether or not this replica has heard so since its process began.
-11. A proposal that is not answered by AppendProposal was not taken (`accepts_proposals`). After
-   RoleChanged away from leader, nothing that was proposed is known to commit; RoleChanged always
-   comes before CommitAdvanced of what another leader put in its place.
+1. Step one event at a time. Carry out all effects of a step, in order, before the next step. If an
+   observer reacts by proposing, its proposal waits until then.
+2. Pass each write effect to the log immediately, with its WriteSequence, so that reads see it.
+   Writes become durable in that order. Report the newest durable write with WriteCompleted, after
+   the step that requested it. If the log cannot accept a write (the disk is full or has failed),
+   discard this core and its remaining effects, and build a new one from the recovered log.
+3. Hold a `Send` until the write `after` is durable. Send immediately if `after` is 0 or already
+   durable. A message may be sent late, and may be lost, duplicated or reordered, except as duty 5
+   says. If the receiver is no longer in `membership` (a removed replica requested a vote), send the
+   response to the node that the request came from, or drop it.
+4. Carry out a `SendEntries` when the stream to the peer is up, immediately or later, and step
+   EntriesSent in the same turn of the event loop. The AppendEntries carries the core's `term`,
+   `commit_end` and `start.end` at that moment. If there is nothing to read, send nothing and report
+   `last == previous`. Drop a SendEntries or BeginInstall if, in the meantime, the term has changed,
+   the replica has stopped leading, or the peer has left `membership`.
+5. AppendEntries and their responses either arrive in order, or the stream breaks. When it breaks,
+   drop the waiting SendEntries and step PeerDisconnected. That step may emit a new SendEntries,
+   which waits for the next stream. Do the same when the peer's node could not accept an
+   AppendEntries. Drop responses that were sent on a stream that broke before the peer restarted.
+6. Keep the timers. Step ElectionTimeout after a randomised time without contact from the leader,
+   TransferExpired one election timeout after TransferLeadership, and CommitFlush a few milliseconds
+   after NotifyCommit. Apply a timeout to reads, because a lost probe is not repeated.
+7. Track the liveness of nodes, and pass `leader_live` with every message. Step:
+   - LivePeersChanged whenever the set changes, and once after RoleChanged to leader;
+   - LeaderHeard when a node heartbeat names a leader that this replica does not follow in that
+     term;
+   - HigherTermSeen when a peer rejects this replica's heartbeat;
+   - LeaderAnnounced when a node announces that it leads the group in a later recovery epoch.
+   Reject a heartbeat for which `is_ignored` holds without revealing this replica's term.
+8. Validate an AppendEntries before stepping it: its entries must be contiguous, and the first must
+   begin at `previous`. `AppendReceived.first` refers to the message that was just stepped.
+9. Step ForceMembership only at an operator's request, and only while no majority is live
+   (`recovery_epochs`). For snapshot installs:
+   - Eventually answer each BeginInstall with InstallSucceeded or InstallFailed. Back off before
+     reporting a failure.
+   - The receiver finishes an install only if the copy ends at or above its `commit_end`, or if it
+     `needs_install`. It steps LogInstalled in the same turn in which the log is replaced, with no
+     write effect of this core outstanding in between.
+   - Step CopyWanted when part of the log can be repaired in no other way. Step it again if no copy
+     arrives.
+   - A receiver rejects a copy from a leader that is not `established` if the receiver
+     `needs_install`, or if its log extends beyond the copy and may still match the leader's. It
+     rejects any copy if that log has more entries of the leader's term.
+10. Step LogReleased when the log was trimmed for any reason other than LogStartCommitted. The
+   entries below the new start are committed, even if this replica has not learned so since its
+   process started.
+11. A proposal that yields no AppendProposal was not accepted (see `accepts_proposals`). After a
+   RoleChanged away from leader, the outcome of pending proposals is unknown. That RoleChanged
+   always precedes the CommitAdvanced for entries with which another leader replaced them.
 
 Departures from the thesis
 --------------------------
-- An entry takes several offsets and is named by its exclusive end; an empty log ends at 0.
-- No ticks and no per-group heartbeats: nodes watch each other, and an idle group costs nothing.
-  So the news of a commit is sent once (NotifyCommit, CommitFlush) instead of with each heartbeat.
-- Followers answer with their fsynced match, so answers wait for the disk; the leader's own copy
-  counts by the same rule. AppendEntries leave before the leader's own fsync (section 10.2.1).
-- A refused follower names a point by its term table instead of one entry a round trip (5.3).
-- An acknowledgement that goes out late, after its bytes were overwritten in a later term, is
-  harmless. It says "in that term I held this, durably". Had the leader of the later term been
-  elected by this replica's vote, it would have held it too (the vote came after); had it not,
-  the quorums that elected it and that committed the entry share another replica of which the same
-  is true. What is *not* harmless is to match a completion to a log by offset: `pending_writes`.
-- A term has a recovery epoch, and a majority that is gone for good can be given up
+- An entry can occupy several offsets, and is identified by its exclusive end. An empty log ends at
+  0.
+- There are no ticks and no heartbeats per group. Nodes monitor each other, so an idle group costs
+  nothing. A new commit offset is therefore sent once (NotifyCommit, CommitFlush), and not with each
+  heartbeat.
+- Followers respond with their fsynced match offset, so responses wait for the disk. The leader's
+  own copy counts by the same rule. The leader sends AppendEntries before its own fsync (section
+  10.2.1).
+- A follower that rejects an append returns a hint from its term table, so the leader does not back
+  up by one entry per round trip (section 5.3).
+- An acknowledgement is harmless if it is sent late, after its entries were overwritten in a later
+  term. It only states that the replica durably held those entries in that term. If this replica's
+  vote elected the later leader, that leader has the entries too, because the vote came after the
+  write. Otherwise the quorum that elected that leader and the quorum that committed the entries
+  share another replica, to which the same argument applies. In contrast, it is *not* safe to match
+  a write completion to the log by offset (see `pending_writes`).
+- A term contains a recovery epoch, so a group can abandon a majority that is permanently lost
   (`recovery_epochs`).
-- A replica whose log was damaged (`needs_install`) neither votes, acknowledges nor echoes. One that
-  may have forgotten its votes (`lost`) never does again: only a forced recovery takes it as it is.
-- New voters must be learners that follow the log first (4.2.1); a removed leader names a successor.
+- A replica whose log was damaged (`needs_install`) does not vote, acknowledge or echo. A replica
+  that may have forgotten its votes (`lost`) never does so again, unless a forced recovery accepts
+  it as it is.
+- A new voter must first be a learner that is replicating the log (section 4.2.1). A removed leader
+  chooses a successor.
 
 Scenarios
 ---------
-What each section of the Raft thesis asks for is told, step by step, in tests/scenarios/raft:
+The scripts in tests/scenarios/raft show, step by step, what each section of the thesis requires:
 
 | section | scenario |
 |---|---|
@@ -102,6 +118,6 @@ What each section of the Raft thesis asks for is told, step by step, in tests/sc
 | 6.4 linearizable reads | `read_index.txt` |
 | 9.6 PreVote | `pre_vote.txt` |
 | 10.2.1 pipelining, writing in parallel | `pipelining.txt` |
-| a majority that is gone for good (`recovery_epochs`) | `forced_recovery.txt` |
-| news of the commit without heartbeats | `commit_news.txt` |
+| forced recovery (`recovery_epochs`) | `forced_recovery.txt` |
+| sending the commit offset without heartbeats | `commit_news.txt` |
 """

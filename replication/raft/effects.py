@@ -1,9 +1,8 @@
-"""What a replica wants done: the output of `RaftReplica.step`, carried out in order.
+"""The output of `RaftReplica.step`: actions that the driver must carry out in order.
 
-Effects that write carry a WriteSequence the core assigns (1, 2, 3 ... in the order of the
-effects); messages carry the write they must wait for. AppendEntries never waits; votes, append
-replies and the leader's own acknowledgement do (the core counts its own copy only at
-WriteCompleted).
+The core gives each write effect a WriteSequence (1, 2, 3 ... in the order of the effects). Each
+message names the write that it must wait for. AppendEntries never waits. Votes, append responses
+and the leader's own acknowledgement do: the core counts its own copy only at WriteCompleted.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from replication.types import (
 
 
 class Role(Enum):
-    """What a replica is in its term."""
+    """The role of a replica in its current term."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -34,18 +33,18 @@ class Role(Enum):
 
 @value_object
 class LeaderNoOp:
-    """First entry of a leader's term (section 6.4)."""
+    """The no-op entry with which a leader begins its term (Raft thesis section 6.4)."""
 
 
 @value_object
 class LogStartMoved:
-    """The log begins at `start` from the moment this commits."""
+    """A control entry that moves the log's start to `start` when it commits."""
 
     start: Offset
 
 
 ControlBody = LeaderNoOp | Membership | LogStartMoved
-"""Bodies of control entries; each takes one offset."""
+"""The body of a control entry. Each control entry occupies one offset."""
 
 
 @value_object
@@ -79,7 +78,7 @@ class AppendControl:
 
 @value_object
 class AppendReceived:
-    """Append the entries of the AppendEntries just stepped, from index `first` on."""
+    """Append the entries of the AppendEntries that was just stepped, starting at index `first`."""
 
     write: WriteSequence
     first: int
@@ -87,7 +86,7 @@ class AppendReceived:
 
 @value_object
 class TruncateLog:
-    """Remove everything at and above `end`; always above the commit."""
+    """Remove all entries at and above `end`. Committed entries are never affected."""
 
     write: WriteSequence
     end: Offset
@@ -95,7 +94,7 @@ class TruncateLog:
 
 @value_object
 class Send:
-    """Send a message once write `after` is durable (0: at once)."""
+    """Send a message once the write `after` is durable, or immediately if `after` is 0."""
 
     message: Message
     after: WriteSequence
@@ -103,9 +102,10 @@ class Send:
 
 @value_object
 class SendEntries:
-    """Send the log from `previous` on, whole entries, at most `max_bytes` but at least one.
+    """Send whole entries that follow `previous`: at most `max_bytes`, but at least one entry.
 
-    The driver reads them (at once or later) and answers EntriesSent. One is outstanding per peer.
+    The driver reads them, immediately or later, and then steps EntriesSent. At most one SendEntries
+    is outstanding per peer.
     """
 
     to: ReplicaId
@@ -115,7 +115,10 @@ class SendEntries:
 
 @value_object
 class BeginInstall:
-    """Copy the committed log to the peer over the bulk stream, then InstallSucceeded/Failed."""
+    """Copy the committed log to the peer over the bulk stream (a snapshot install).
+
+    The driver then steps InstallSucceeded or InstallFailed.
+    """
 
     to: ReplicaId
 
@@ -129,19 +132,19 @@ class CommitAdvanced:
 
 @value_object
 class LogStartCommitted:
-    """A control entry that moves the log's start is committed: files below may go."""
+    """A control entry that moves the log's start has committed. Files below it may be deleted."""
 
     start: Offset
 
 
 @value_object
 class NotifyCommit:
-    """Followers do not know the commit yet: step CommitFlush within a few milliseconds."""
+    """Some followers lack the commit offset. Step CommitFlush within a few milliseconds."""
 
 
 @value_object
 class RoleChanged:
-    """Role, term or known leader changed."""
+    """The role, the term or the known leader changed."""
 
     role: Role
     term: Term
@@ -150,14 +153,17 @@ class RoleChanged:
 
 @value_object
 class LeadershipEstablished:
-    """An entry of the leader's own term is committed: its commit is now the group's."""
+    """The leader committed an entry of its own term, so its commit offset is now up to date."""
 
     term: Term
 
 
 @value_object
 class MembershipChanged:
-    """The configuration in force (from append on, section 4.1) changed, or became committed."""
+    """The current configuration changed, or it was committed.
+
+    A configuration takes effect as soon as it is appended (Raft thesis section 4.1).
+    """
 
     membership: Membership
     committed: bool
@@ -165,7 +171,7 @@ class MembershipChanged:
 
 @value_object
 class MembershipChangeRejected:
-    """ChangeMembership was not taken up."""
+    """The core rejected a ChangeMembership or ForceMembership event."""
 
     reason: str
 
@@ -180,7 +186,7 @@ class ReadReady:
 
 @value_object
 class ReadRefused:
-    """Not the leader (any more): ask elsewhere."""
+    """The reads of `context` cannot be served here, for example because this is not the leader."""
 
     context: int
 

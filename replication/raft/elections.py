@@ -1,7 +1,7 @@
-"""Votes: who gets one, and who has won (Raft thesis sections 3.4, 3.6.1, 4.2.3 and 9.6).
+"""Leader election and PreVote (Raft thesis sections 3.4, 3.6.1, 4.2.3 and 9.6).
 
-A candidate's requests, and its vote for itself, wait for the fsync of its new term. That fsync
-covers its log too, so a candidate never wins on entries that a crash would take from it.
+A candidate's vote requests and its vote for itself wait for the fsync of its new term. That fsync
+also covers its log, so a candidate never wins because of entries that it could lose in a crash.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ from replication.types import ReplicaId, Term, WriteSequence
 
 
 class Campaign:
-    """One attempt to be elected, or to learn whether it would succeed.
+    """The votes of one election or pre-vote round.
 
-    Invariant: votes are for `term` only; the candidate's own counts from `own_write` on.
+    Invariant: all votes are for `term`. In an election, the candidate's own vote counts only once
+    `own_write` is durable.
     """
 
     __slots__ = ("_granted", "own_write", "pre_vote", "term")
@@ -32,19 +33,19 @@ class Campaign:
         self._granted: dict[ReplicaId, None] = {}
 
     def grant(self, voter: ReplicaId) -> None:
-        """The voter would vote, or votes, for the candidate."""
+        """Record a granted vote or pre-vote."""
         self._granted[voter] = None
 
     def won(self, state: ReplicaState) -> bool:
-        """A majority of each configuration in force granted."""
+        """Return whether a majority of each current configuration has granted its vote."""
         return has_quorum(state.memberships.current, self._granted)
 
 
 def may_campaign(state: ReplicaState) -> bool:
-    """The replica's log is whole, and it is a voter or may still be needed as one.
+    """Return whether the replica's log is intact and it is a voter, or may still be needed as one.
 
-    A replica that holds the entry that removes it, while the others do not, is the only one that
-    can be elected; so it campaigns until that entry is known to be committed (section 4.2.2).
+    If only the removed replica has the entry that removes it, no other replica can be elected. It
+    therefore keeps campaigning until that entry is known to be committed (section 4.2.2).
     """
     memberships, own = state.memberships, state.replica_id
     if state.needs_install or is_left_behind(state):
@@ -53,7 +54,7 @@ def may_campaign(state: ReplicaState) -> bool:
 
 
 def ask_pre_votes(state: ReplicaState) -> Campaign:
-    """Ask whether the next term could be won; nothing is promised, nothing is written."""
+    """Start a pre-vote round for the next term. Nothing is written or promised."""
     state.become(Role.PRE_CANDIDATE, None)
     campaign = Campaign(Term(state.term + 1), pre_vote=True, own_write=SENT_AT_ONCE)
     campaign.grant(state.replica_id)
@@ -62,9 +63,10 @@ def ask_pre_votes(state: ReplicaState) -> Campaign:
 
 
 def ask_votes(state: ReplicaState, *, transfer: bool) -> Campaign:
-    """Take the next term, vote for oneself and ask for votes once both are durable.
+    """Increment the term, vote for this replica, and request votes once both are durable.
 
-    `transfer`: the leader asked for this election; voters then do not protect it.
+    `transfer` means that the leader asked for this election. Voters then grant their votes even
+    though the leader is alive.
     """
     state.persist(Term(state.term + 1), state.replica_id)
     state.become(Role.CANDIDATE, None)
@@ -74,8 +76,11 @@ def ask_votes(state: ReplicaState, *, transfer: bool) -> Campaign:
 
 
 def campaign_alone(state: ReplicaState) -> Campaign:
-    """Ask the survivors of a forced recovery for their votes, the own included, once the entry
-    that names them is durable."""
+    """Start the election among the survivors of a forced recovery.
+
+    The requests and the candidate's own vote wait until the entry that names the survivors is
+    durable.
+    """
     state.become(Role.CANDIDATE, None)
     written = state.writes.covering(state.terms.end.end)
     campaign = Campaign(state.term, pre_vote=False, own_write=written)
@@ -95,7 +100,11 @@ def _ask(state: ReplicaState, campaign: Campaign, *, transfer: bool) -> None:
 
 
 def log_is_enough(state: ReplicaState, request: VoteRequest) -> bool:
-    """The candidate's log holds all that may be committed here (section 3.6.1)."""
+    """Return whether the candidate's log is at least as up to date as this one (section 3.6.1).
+
+    The result is False if this log needs an install, or if the candidate's log is from an outdated
+    recovery epoch.
+    """
     return (
         not state.needs_install
         and request.last >= state.terms.end
@@ -104,7 +113,7 @@ def log_is_enough(state: ReplicaState, request: VoteRequest) -> bool:
 
 
 def answer_pre_vote(state: ReplicaState, request: VoteRequest, *, leader_live: bool) -> None:
-    """Say whether the vote would be given; term and vote stay as they are."""
+    """Reply whether the vote would be granted, without changing the term or the vote."""
     granted = request.term > state.term and not leader_live and log_is_enough(state, request)
     term = request.term if granted else state.term
     response = VoteResponse(state.replica_id, request.sender, term, granted, pre_vote=True)
@@ -112,7 +121,9 @@ def answer_pre_vote(state: ReplicaState, request: VoteRequest, *, leader_live: b
 
 
 def answer_vote(state: ReplicaState, request: VoteRequest) -> None:
-    """Vote, or do not. The request's term is at most the replica's own by now."""
+    """Grant or deny a vote. The caller must already have adopted the request's term if it is
+    higher.
+    """
     granted = (
         request.term == state.term
         and (state.vote == request.sender or (state.vote is None and state.leader is None))
@@ -125,6 +136,6 @@ def answer_vote(state: ReplicaState, request: VoteRequest) -> None:
 
 
 def refuse_vote(state: ReplicaState, request: VoteRequest) -> None:
-    """A leader lives: refuse without looking at the request's term (section 4.2.3)."""
+    """Deny a vote without adopting its term, because the leader is alive (section 4.2.3)."""
     response = VoteResponse(state.replica_id, request.sender, state.term, False, request.pre_vote)
     state.send(response, state.hard_state_write)

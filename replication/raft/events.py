@@ -1,7 +1,7 @@
-"""What can happen to one replica: the input of `RaftReplica.step`.
+"""The input of `RaftReplica.step`: the events that can happen to one replica.
 
-There is no tick. The driver watches time and the liveness of nodes, and tells the core only what
-follows for this group, so that an idle group runs no code.
+There is no tick. The driver tracks time and the liveness of nodes, and steps the core only when
+something concerns this group. An idle group therefore runs no code.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ from replication.types import (
 
 @value_object
 class MessageReceived:
-    """A message for this replica. `leader_live`: the driver has heard, within the election
-    timeout, from the node of the leader that this replica follows (votes are then refused,
-    thesis section 4.2.3)."""
+    """A message arrived for this replica.
+
+    `leader_live` means that the node of this replica's leader was in contact within the election
+    timeout. Votes are then denied (Raft thesis section 4.2.3).
+    """
 
     message: Message
     leader_live: bool = False
@@ -30,12 +32,12 @@ class MessageReceived:
 
 @value_object
 class ElectionTimeout:
-    """No leader was heard for a (randomised) election timeout."""
+    """A randomised election timeout passed without contact from a leader."""
 
 
 @value_object
 class LeaderHeard:
-    """A node heartbeat names `leader` as leading this group in `term`."""
+    """A node heartbeat named `leader` as the leader of this group in `term`."""
 
     leader: ReplicaId
     term: Term
@@ -50,10 +52,10 @@ class HigherTermSeen:
 
 @value_object
 class LivePeersChanged:
-    """Replicas (without the local one) whose nodes answered within the election timeout.
+    """The set of peers whose nodes responded within the election timeout has changed.
 
-    A leader without a quorum of them steps down (CheckQuorum, section 6.2); one that came back
-    is sent what it lacks.
+    `live` excludes the local replica. A leader without a live quorum steps down (CheckQuorum,
+    section 6.2). A peer that has returned is sent the entries that it lacks.
     """
 
     live: frozenset[ReplicaId]
@@ -68,9 +70,9 @@ class WriteCompleted:
 
 @value_object
 class Propose:
-    """A leader's client wants an entry of `span` offsets appended. The driver asks only a leader.
+    """A client wants to append an entry of `span` offsets. The driver steps this only on a leader.
 
-    `token` comes back in AppendProposal, at once.
+    The same step returns `token` in an AppendProposal.
     """
 
     token: int
@@ -80,16 +82,17 @@ class Propose:
 
 @value_object
 class ProposeLogStart:
-    """Move the log's start by a committed control entry; at or below the commit."""
+    """Propose a control entry that moves the log's start to `start`, at most the commit offset."""
 
     start: Offset
 
 
 @value_object
 class EntriesSent:
-    """The driver carried out SendEntries: everything in [previous.end, end) is on its way.
+    """The driver carried out a SendEntries, and the entries in [previous.end, last.end) are in
+    flight.
 
-    `last` is the position after the last entry sent; equal to `previous` when nothing was there.
+    `last` is the position after the last entry sent. It equals `previous` if nothing was sent.
     """
 
     to: ReplicaId
@@ -100,58 +103,66 @@ class EntriesSent:
 
 @value_object
 class PeerDisconnected:
-    """The append stream to the peer broke: what was in flight may be lost."""
+    """The append stream to the peer broke, so messages in flight may be lost."""
 
     peer: ReplicaId
 
 
 @value_object
 class CommitFlush:
-    """The driver's moment (a few ms after NotifyCommit) to tell followers of the commit."""
+    """It is time to send the commit offset to followers, a few milliseconds after NotifyCommit."""
 
 
 @value_object
 class ReadRequested:
-    """A linearizable read: answer ReadReady when leadership is confirmed."""
+    """A client wants a linearizable read. ReadReady follows once leadership is confirmed."""
 
     context: int
 
 
 @value_object
 class TransferLeadership:
-    """Hand leadership over to this voter."""
+    """Transfer leadership to this voter."""
 
     to: ReplicaId
 
 
 @value_object
 class TransferExpired:
-    """The transfer took longer than an election timeout: take proposals again."""
+    """The transfer took longer than an election timeout, so the leader accepts proposals again."""
 
 
 @value_object
 class ChangeMembership:
-    """Bring the group to these voters and learners, through a joint configuration if voters
-    change; refused while another change is under way, or before an entry of the term committed."""
+    """Change the group's voters and learners, through a joint configuration if the voters change.
+
+    The change is rejected while another is in progress, and before an entry of the leader's term
+    has committed.
+    """
 
     target: Membership
-    """`old_voters` empty."""
+    """The requested configuration. Its `old_voters` must be empty."""
 
 
 @value_object
 class ForceMembership:
-    """The majority is gone for good, says an operator: go on with these members as the only
-    voters, and with this replica's log, in a new recovery epoch (`recovery_epochs`). What the lost
-    majority had beyond it is lost. MembershipChangeRejected when this replica can not."""
+    """An operator declared the majority permanently lost, and forces a recovery.
+
+    The group continues in a new recovery epoch (see `recovery_epochs`), with this replica's log and
+    with the survivors as its only voters. Entries that only the lost majority had are lost. The
+    core returns MembershipChangeRejected if this replica cannot do so.
+    """
 
     survivors: tuple[ReplicaId, ...]
-    """This replica among them; the others' logs should not hold more."""
+    """The members to keep, including this replica. The others should not have longer logs."""
 
 
 @value_object
 class LeaderAnnounced:
-    """Some node says that it leads the group in `term`: when that is of a later recovery epoch, the
-    group went on without what this replica lacks."""
+    """A node announced that it leads the group in `term`.
+
+    If that term is in a later recovery epoch, a forced recovery has left this replica behind.
+    """
 
     term: Term
 
@@ -166,7 +177,7 @@ class InstallSucceeded:
 
 @value_object
 class InstallFailed:
-    """The copy did not get through; begin again when the peer answers."""
+    """A snapshot install failed. The leader starts another when the peer next responds."""
 
     peer: ReplicaId
 
@@ -180,13 +191,16 @@ class LogInstalled:
     terms: tuple[tuple[Term, Offset], ...]
     memberships: tuple[tuple[Offset, Membership], ...]
     log_starts: tuple[tuple[Offset, Offset], ...] = ()
-    """(offset of the entry, start) of the entries that move its start; committed, as all of it."""
+    """(entry offset, new start) for each entry that moves the log's start. All are committed."""
 
 
 @value_object
 class CopyWanted:
-    """Part of this replica's log is damaged, and the others have let theirs go: ask the leader for
-    a snapshot install. Nothing of what the replica promised is in doubt: it goes on meanwhile."""
+    """Part of this log is damaged and the peers have deleted that part, so ask for a snapshot
+    install.
+
+    The replica's votes and acknowledgements remain valid, so it keeps participating meanwhile.
+    """
 
 
 @value_object

@@ -1,13 +1,14 @@
-"""A follower's half of replication: AppendEntries (Raft thesis sections 3.5 and 3.6).
+"""The follower's side of log replication: handling AppendEntries (thesis sections 3.5 and 3.6).
 
-Everything below the commit is in the log of every later leader (leader completeness), so it is
-taken as matching without a look. Above it, a position matches when this log has an entry of that
-term ending there (log matching), and an entry is here already when its first offset holds its
-term: one leader a term assigned each offset once.
+Every entry below the commit offset is in the log of every later leader (leader completeness), so it
+is assumed to match without a comparison. Above the commit offset, a position matches if this log
+has an entry of that term that ends there (log matching). An entry is already present if this log
+has the same term at the entry's first offset, because the only leader of a term assigns each offset
+once.
 
-After a forced recovery the first does not hold (`recovery_epochs`, rule 4): until the log has an
-entry of the leader's recovery epoch, everything is compared, and where that can not be done below
-the commit, or the logs part there, the log is given up for a snapshot install.
+Leader completeness does not hold across a forced recovery (`recovery_epochs`, rule 4). Until the
+log has an entry of the leader's recovery epoch, all entries are compared. If the logs diverge below
+the commit offset, or cannot be compared there, the follower asks for a snapshot install.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from replication.types import EntryMeta, LogPosition, Offset
 
 
 def receive_entries(state: ReplicaState, message: AppendEntries) -> None:
-    """Take what the leader of the current term sent, and answer."""
+    """Handle an AppendEntries from the leader of the current term, and respond."""
     if state.needs_install:
         _refuse(state, message, LogPosition(state.terms.start.term, state.terms.start.end))
         return
@@ -54,7 +55,7 @@ def receive_entries(state: ReplicaState, message: AppendEntries) -> None:
     if first < len(entries):
         _append(state, entries, first)
     writes = state.writes
-    # The later of two writes covers both: durability is a prefix.
+    # Writes become durable in order, so the later of the two covers both.
     after = max(writes.covering(match_end), state.hard_state_write)
     state.send(
         AppendEntriesResponse(state.replica_id, message.sender, state.term, True, match_end), after
@@ -65,8 +66,7 @@ def receive_entries(state: ReplicaState, message: AppendEntries) -> None:
 
 
 def ask_for_copy(state: ReplicaState) -> None:
-    """Ask the leader, if there is one, for a snapshot install of the log in the place of this
-    one."""
+    """Ask the leader, if there is one, to replace this log through a snapshot install."""
     if state.leader is not None:
         state.send(
             AppendEntriesResponse(
@@ -81,8 +81,10 @@ def ask_for_copy(state: ReplicaState) -> None:
 
 
 def _joins_recovery_epoch(state: ReplicaState, message: AppendEntries) -> bool:
-    """The log may be continued into the leader's recovery epoch; False: part of what is committed
-    here, or was deleted, is not what the leader has."""
+    """Return whether this log can be continued into the leader's recovery epoch.
+
+    It cannot if entries that are committed or already deleted here differ from the leader's.
+    """
     terms, commit_end, previous = state.terms, state.commit_end, message.previous
     if not terms.holds(previous):
         hint = terms.latest_at_or_below(previous)
@@ -96,7 +98,7 @@ def _joins_recovery_epoch(state: ReplicaState, message: AppendEntries) -> bool:
 
 
 def _skip_known(state: ReplicaState, entries: tuple[EntryMeta, ...]) -> int:
-    """Index of the first entry that is not here; what conflicts with it is cut away."""
+    """Return the index of the first entry that this log lacks, and truncate conflicting entries."""
     terms, commit_end = state.terms, state.commit_end
     for index, entry in enumerate(entries):
         if entry.end <= commit_end:

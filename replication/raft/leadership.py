@@ -1,8 +1,9 @@
-"""One replica's leadership of one term: commit, reads, transfer, changes of members.
+"""The leader's logic for one term: commits, reads, leadership transfer and membership changes.
 
-It begins with an entry of its own (LeaderNoOp), because only entries of the current term are
-committed by counting replicas (Raft thesis section 3.6.2), and ends with the term, or when the
-driver sees no quorum (section 6.2), or when a configuration without the leader commits (4.2.2).
+A leader first appends a no-op entry (LeaderNoOp), because only entries of the current term are
+committed by counting replicas (Raft thesis section 3.6.2). Leadership ends when the term ends, when
+the driver sees no live quorum (section 6.2), or when a configuration without the leader commits
+(section 4.2.2).
 """
 
 from __future__ import annotations
@@ -32,10 +33,10 @@ from replication.types import LogPosition, Membership, Offset, ReplicaId
 
 
 class Leadership:
-    """What a leader knows beyond every replica.
+    """The state and behaviour that a replica has only while it leads.
 
-    Invariant: `established` exactly when an entry of the term is committed; `own.match` is the
-    durable end of the leader's log: its copy counts like any other.
+    Invariant: `established` is true exactly when an entry of the term is committed. `own.match` is
+    the durable end of the leader's log, so the leader's copy counts like any other.
     """
 
     __slots__ = (
@@ -58,7 +59,7 @@ class Leadership:
         """Offset of the term's first entry."""
         self.established = False
         self.retired = False
-        """A configuration without this replica is committed: it must stop leading."""
+        """Whether a configuration without this voter has committed, so that it must step down."""
         self.transfer_target: ReplicaId | None = None
         self._timeout_now_sent = False
         self._reads = PendingReads(state.limits.pending_reads_max)
@@ -70,7 +71,7 @@ class Leadership:
         self._take_members(state.terms.end)
 
     def _take_members(self, next_position: LogPosition) -> None:
-        """The configuration in force changed."""
+        """Update the tracked peers and voters after a change of the configuration."""
         membership, flow = self._state.memberships.current, self.flow
         flow.set_members(membership, next_position)
         self._voters = tuple(flow.find(v.replica_id) or self.own for v in membership.voters)
@@ -82,13 +83,13 @@ class Leadership:
 
     @property
     def accepts_proposals(self) -> bool:
-        """No transfer is under way."""
+        """Whether proposals are accepted, which they are except during a leadership transfer."""
         return self.transfer_target is None
 
     # Entries and their commit -----------------------------------------------------------------
 
     def propose(self, token: int, span: int) -> None:
-        """Append a client's entry and send it on."""
+        """Append a client's entry and replicate it."""
         state = self._state
         base = state.terms.end.end
         end = Offset(base + span)
@@ -97,18 +98,18 @@ class Leadership:
         self.flow.send_new()
 
     def propose_log_start(self, start: Offset) -> None:
-        """Append an entry that moves the log's start, if it is a committed offset ahead of it."""
+        """Append an entry that moves the log's start, if `start` is ahead of it and committed."""
         if self._state.terms.start.end < start <= self._state.commit_end:
             self._state.append_control(LogStartMoved(start))
             self.flow.send_new()
 
     def own_writes_durable(self) -> None:
-        """The leader's log is durable further than before."""
+        """Update the leader's own match offset after an fsync, and try to commit."""
         self.own.match = self._state.writes.durable_end
         self.commit()
 
     def answered(self, answer: AppendEntriesResponse) -> None:
-        """A peer answered AppendEntries in this term."""
+        """Handle a peer's response to an AppendEntries of this term."""
         peer = self.flow.find(answer.sender)
         if peer is None:
             return
@@ -152,7 +153,7 @@ class Leadership:
             self.read(context)
 
     def _retire(self) -> None:
-        """Tell the others of the commit, and the best of them to take over (section 4.2.2)."""
+        """Send the final commit offset, and ask the most up-to-date voter to take over (4.2.2)."""
         self.retired = True
         self.flow.flush_commit(last_words=True)
         ready = [p for p in self._voters if p is not self.own and p.state is REPLICATE]
@@ -163,7 +164,7 @@ class Leadership:
     # Members ----------------------------------------------------------------------------------
 
     def change_membership(self, target: Membership) -> None:
-        """Take up a change, or say why not."""
+        """Start a membership change, or reject it with a reason."""
         state = self._state
         reason = self._change_refusal(target)
         if reason is not None:
@@ -193,7 +194,7 @@ class Leadership:
     # Leadership transfer (section 3.10) -------------------------------------------------------
 
     def transfer(self, to: ReplicaId) -> None:
-        """Stop taking proposals, and hand over once the target has the whole log."""
+        """Stop accepting proposals, and transfer leadership once the target has the whole log."""
         peer = self.flow.find(to)
         if peer is None or not any(p is peer for p in self._voters) or to == self.transfer_target:
             return
@@ -201,7 +202,7 @@ class Leadership:
         self._hand_over_if_ready(peer)
 
     def transfer_expired(self) -> None:
-        """Take proposals again. The target may still be elected: then this leader is deposed."""
+        """Accept proposals again. The target may still win an election and depose this leader."""
         self.transfer_target = None
 
     def _hand_over_if_ready(self, peer: PeerProgress) -> None:
@@ -219,7 +220,7 @@ class Leadership:
     # Reads (section 6.4) ----------------------------------------------------------------------
 
     def read(self, context: int) -> None:
-        """Confirm leadership for a read; park it while the term is not established."""
+        """Confirm leadership for a read. Defer it until an entry of this term has committed."""
         state = self._state
         if not self.established:
             self._refuse_read(self._reads.park(context))
@@ -241,7 +242,7 @@ class Leadership:
             self._state.effects.append(ReadRefused(context))
 
     def echoed(self, echo: LeadershipEcho) -> None:
-        """A replica confirmed that it is in this term."""
+        """Handle a replica's confirmation that it is still in this term."""
         state = self._state
         for context, commit_end in self._reads.echo(
             echo.sender, echo.context, state.replica_id, state.memberships.current
@@ -249,19 +250,19 @@ class Leadership:
             state.effects.append(ReadReady(context, commit_end))
 
     def refuse_reads(self) -> None:
-        """Leadership ended."""
+        """Refuse all pending reads, because leadership has ended."""
         for context in self._reads.drain():
             self._refuse_read(context)
 
-    # Peers come and go ------------------------------------------------------------------------
+    # Liveness of peers ------------------------------------------------------------------------
 
     def has_live_quorum(self) -> bool:
-        """The driver sees a majority of each configuration (CheckQuorum, section 6.2)."""
+        """Return whether a majority of each configuration is live (CheckQuorum, section 6.2)."""
         state = self._state
         return has_quorum(state.memberships.current, state.live | {state.replica_id})
 
     def peers_returned(self, before: frozenset[ReplicaId]) -> None:
-        """Live peers that were not live before: what they were sent may be lost."""
+        """Probe the peers that are live again, because messages to them may have been lost."""
         live, newest_read = self._state.live, self._reads.newest
         for peer in self.flow.peers:
             if peer.replica_id in live and peer.replica_id not in before:

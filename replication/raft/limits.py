@@ -1,4 +1,4 @@
-"""Bounds of one replica; everything that grows in the core is bounded by one of them."""
+"""The limits of one replica. Everything that can grow in the core is bounded by one of them."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class RaftLimits:
-    """Named bounds, the same for every replica of a node."""
+    """The limits of the Raft core, which are the same for every replica of a node."""
 
     append_bytes_max: int = 1 << 20
-    """Most bytes asked for in one SendEntries; a single larger entry still goes, alone."""
+    """The most bytes that one SendEntries asks for. A larger entry is still sent, on its own."""
     inflight_bytes_max: int = 8 << 20
-    """Bytes sent to one peer but not acknowledged, above which nothing more is asked for. The
-    last message may overshoot by `append_bytes_max` or one entry."""
+    """The number of unacknowledged bytes per peer at which the leader stops sending.
+
+    The last message may exceed it by `append_bytes_max` or by one entry.
+    """
     pending_reads_max: int = 1024
-    """Reads that wait for leadership to be confirmed; one more refuses the oldest."""
+    """The most reads that may wait for leadership confirmation. A further read evicts the oldest.
+    """

@@ -1,9 +1,9 @@
-"""Changes of the members: copy, validate, return; and which configuration is in force.
+"""Validates membership changes, and tracks which configuration is in effect.
 
-A configuration is in force from the moment its entry is appended, committed or not (Raft thesis
-section 4.1), so a truncation may take it back. Voters change through a joint configuration
-(section 4.3), never directly; learners (section 4.2.1) come and go with a single entry. Voters
-come from learners that follow the log, so that a change does not cost the group its quorum.
+A configuration takes effect as soon as its entry is appended, even before it commits (Raft thesis
+section 4.1), so a truncation may revert it. Voters always change through a joint configuration
+(section 4.3). Learners (section 4.2.1) are added and removed with a single entry. A new voter must
+first be a learner that is replicating the log, so that a change does not cost the group its quorum.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from replication.types import Membership, Offset, ReplicaId
 
 
 def refusal(current: Membership, target: Membership, following: Container[ReplicaId]) -> str | None:
-    """Why the change may not be; None when it may.
+    """Return why the change is not allowed, or None if it is allowed.
 
     Args:
-        current: in force and committed.
-        target: wanted; `old_voters` must be empty.
-        following: replicas whose logs follow the leader's.
+        current: The current configuration, which is committed.
+        target: The requested configuration. Its `old_voters` must be empty.
+        following: The replicas that are replicating the leader's log.
     """
     if target.old_voters:
         return "the target names old voters"
@@ -48,22 +48,23 @@ def refusal(current: Membership, target: Membership, following: Container[Replic
 
 
 def enter_change(current: Membership, target: Membership) -> Membership:
-    """The configuration to append first: joint when the voters change, else the target."""
+    """Return the configuration to append first: joint if the voters change, else the target."""
     if target.voters == current.voters:
         return target
     return Membership(target.voters, current.voters, target.learners, target.version)
 
 
 def leave_joint(joint: Membership) -> Membership:
-    """The configuration that ends a joint one."""
+    """Return the configuration that follows a joint one."""
     invariant(joint.joint, "a configuration to leave is not joint", membership=joint)
     return Membership(joint.voters, (), joint.learners, joint.version)
 
 
 class MembershipHistory:
-    """The committed configuration, then those appended since, by the offset of their entries.
+    """The committed configuration and those appended since, with the offsets of their entries.
 
-    Invariant: never empty; offsets ascend; all but the first may yet be taken back.
+    Invariant: the history is never empty, and its offsets ascend. A truncation may revert every
+    configuration but the first.
     """
 
     __slots__ = ("_history", "current")
@@ -72,26 +73,25 @@ class MembershipHistory:
         self._history = list(memberships)
         invariant(self._history, "a log has no membership")
         self.current = self._history[-1][1]
-        """In force."""
+        """The configuration that is in effect, committed or not."""
 
     @property
     def settled(self) -> bool:
-        """The configuration in force is committed."""
+        """Whether the current configuration is committed."""
         return len(self._history) == 1
 
     @property
     def before_current(self) -> Membership:
-        """The one that the configuration in force replaces, while that may be taken back; the one
-        in force itself when it is committed."""
+        """The previous configuration while the current one is uncommitted, else the current one."""
         return self._history[-2][1] if len(self._history) > 1 else self.current
 
     def append(self, offset: Offset, membership: Membership) -> None:
-        """An entry at `offset` puts `membership` in force."""
+        """Record that the entry at `offset` puts `membership` into effect."""
         self._history.append((offset, membership))
         self.current = membership
 
     def truncate(self, cut: Offset) -> bool:
-        """Entries at and above `cut` are gone; True when another configuration is in force."""
+        """Drop the entries at and above `cut`. Return whether that reverted a configuration."""
         before = len(self._history)
         while len(self._history) > 1 and self._history[-1][0] >= cut:
             self._history.pop()
@@ -99,7 +99,7 @@ class MembershipHistory:
         return len(self._history) < before
 
     def commit(self, end: Offset) -> bool:
-        """Everything below `end` is committed; True when that newly includes a configuration."""
+        """Commit the entries below `end`. Return whether that committed a configuration."""
         history = self._history
         before = len(history)
         while len(history) > 1 and history[1][0] < end:

@@ -1,6 +1,7 @@
-"""What replicas of one group say to each other, without the bytes of entries.
+"""The messages that the replicas of one group exchange, without the bytes of the entries.
 
-The wire forms are in proto/replication/v1/peer_service.proto; `replication/transport` translates.
+proto/replication/v1/peer_service.proto defines the wire format, and `replication/transport`
+converts between the two.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from replication.types import EntryMeta, LogPosition, Offset, ReplicaId, Term, v
 
 @value_object
 class VoteRequest:
-    """RequestVote (Raft thesis section 3.4); with `pre_vote` the question of section 9.6."""
+    """RequestVote (Raft thesis section 3.4), or a PreVote request (section 9.6) with `pre_vote`."""
 
     sender: ReplicaId
     to: ReplicaId
@@ -22,7 +23,7 @@ class VoteRequest:
 
 @value_object
 class VoteResponse:
-    """The answer; a granted pre-vote carries the term that was asked about."""
+    """The response to a VoteRequest. A granted pre-vote carries the term of the request."""
 
     sender: ReplicaId
     to: ReplicaId
@@ -33,7 +34,7 @@ class VoteResponse:
 
 @value_object
 class AppendEntries:
-    """Entries that connect to `previous`; without entries a probe or news of the commit."""
+    """Entries that follow `previous`. An empty one is a probe or reports the commit offset."""
 
     sender: ReplicaId
     to: ReplicaId
@@ -46,13 +47,15 @@ class AppendEntries:
 
 @value_object
 class AppendEntriesResponse:
-    """The answer; sent when the writes it speaks of are fsynced.
+    """The response to an AppendEntries. It is sent once the writes that it reports are fsynced.
 
-    accepted: `match_end` is the exclusive end up to which the follower's fsynced log is known to
-    equal the leader's. refused: `hint` is where the follower's log may agree (term table),
-    `refused_end` the `previous.end` that was refused; `needs_install`: copy the whole log;
-    `wants_copy`: nothing was refused, but a copy of the whole log is wanted in the place of this
-    one.
+    If `accepted`, the follower's fsynced log is known to equal the leader's up to `match_end`
+    (exclusive). Otherwise:
+
+    - `hint` is a position at which the logs may agree (see `term_table`).
+    - `refused_end` is the `previous.end` of the rejected message.
+    - `needs_install` means that the follower needs a copy of the whole log.
+    - `wants_copy` means that nothing was rejected, but the follower asks for such a copy.
     """
 
     sender: ReplicaId
@@ -77,7 +80,7 @@ class TimeoutNow:
 
 @value_object
 class LeadershipProbe:
-    """Do you still follow me? For ReadIndex (section 6.4)."""
+    """Asks a voter to confirm the leader's term, for ReadIndex (section 6.4)."""
 
     sender: ReplicaId
     to: ReplicaId
@@ -87,7 +90,7 @@ class LeadershipProbe:
 
 @value_object
 class LeadershipEcho:
-    """The answer, with the receiver's own term."""
+    """The response to a LeadershipProbe. It carries the responder's own term."""
 
     sender: ReplicaId
     to: ReplicaId

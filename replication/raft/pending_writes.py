@@ -1,11 +1,11 @@
-"""How far the log is durable: which end each unfinished write vouches for.
+"""Tracks how far the log is durable, given the writes that have not completed yet.
 
-Writes are numbered, and become durable in the order of their numbers. A write that extends the
-log vouches for its end, but only as long as those bytes are the log's: a truncation that is
-queued behind it takes them back. So the moment a truncation is *queued*, every end above the cut
-is lowered to the cut. A completion that comes later says "the write is on the disk", and the
-lowered end keeps it from acknowledging bytes that were overwritten meanwhile. (Matching a
-completion by offset alone acknowledged lost data in CockroachDB, issue 124440.)
+Writes are numbered and become durable in that order. When an append completes, the log is durable
+up to the append's end, unless a later truncation has removed those entries. Therefore, as soon as a
+truncation is *queued*, the end of every pending write above the cut is lowered to the cut. A later
+completion of such a write then cannot acknowledge entries that have been overwritten in the
+meantime. (Matching completions by offset alone acknowledged lost data in CockroachDB, issue
+124440.)
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from replication.errors import invariant
 from replication.types import Offset, WriteSequence
 
 SENT_AT_ONCE = WriteSequence(0)
-"""`Send.after` of a message that waits for nothing."""
+"""The value of `Send.after` for a message that waits for no write."""
 
 
 class PendingWrites:
-    """Numbers the writes of one log and knows its durable end.
+    """Numbers the writes of one log and tracks its durable end.
 
-    Invariant: `_pending` holds (write, end) with both strictly ascending, every write above
-    `durable_write`, every end above `durable_end`; none exceeds the log's end.
+    Invariant: `_pending` holds (write, end) pairs, strictly ascending in both. Every write is above
+    `durable_write`, every end is above `durable_end`, and no end exceeds the log's end.
     """
 
     __slots__ = ("_issued", "_pending", "durable_end", "durable_write")
@@ -35,23 +35,23 @@ class PendingWrites:
         self._pending: list[tuple[WriteSequence, Offset]] = []
 
     def issue(self) -> WriteSequence:
-        """A number for a write that does not touch the log."""
+        """Return the number for a write that does not change the entries."""
         self._issued += 1
         return WriteSequence(self._issued)
 
     def append(self, end: Offset) -> WriteSequence:
-        """A number for a write that extends the log to `end`."""
+        """Return the number for a write that extends the log to `end`."""
         self._issued += 1
         write = WriteSequence(self._issued)
         self._pending.append((write, end))
         return write
 
     def truncate(self, cut: Offset) -> WriteSequence:
-        """A number for a write that removes [cut, ...); earlier writes vouch for no more."""
+        """Number a write that removes [cut, ...), and cap earlier writes at `cut`."""
         pending = self._pending
         lowered: WriteSequence | None = None
         while pending and pending[-1][1] >= cut:
-            # The first of them to complete already shows all that is left: [.., cut).
+            # The earliest of these writes already makes all of [.., cut) durable.
             lowered = pending.pop()[0]
         if self.durable_end > cut:
             self.durable_end = cut
@@ -60,7 +60,7 @@ class PendingWrites:
         return self.issue()
 
     def complete(self, write: WriteSequence) -> bool:
-        """`write` and all before it are durable; True when the durable end moved."""
+        """Mark `write` and all earlier writes as durable. Return whether the durable end moved."""
         invariant(
             write <= self._issued,
             "a write completed that was never asked for",
@@ -78,7 +78,7 @@ class PendingWrites:
         return done > 0
 
     def covering(self, end: Offset) -> WriteSequence:
-        """The write after which [.., end) is durable; 0 when it is already."""
+        """Return the write that makes [.., end) durable, or 0 if that range is already durable."""
         if end <= self.durable_end:
             return SENT_AT_ONCE
         found = SENT_AT_ONCE
@@ -90,10 +90,10 @@ class PendingWrites:
         return found
 
     def outstanding(self, write: WriteSequence) -> WriteSequence:
-        """`write` while it is not durable, else 0."""
+        """Return `write` if it is not durable yet, and 0 otherwise."""
         return write if write > self.durable_write else SENT_AT_ONCE
 
     def replace(self, durable_end: Offset) -> None:
-        """The log was replaced by a durable copy; nothing pending vouches for it."""
+        """Forget all pending appends, because a durable copy has replaced the log."""
         self._pending.clear()
         self.durable_end = durable_end

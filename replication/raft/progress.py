@@ -1,12 +1,12 @@
-"""How far one peer is, as its leader sees it (Raft thesis sections 3.5 and 10.2.1).
+"""The leader's record of how far one peer has replicated (Raft thesis sections 3.5 and 10.2.1).
 
-| state     | what is sent                                            | left when |
+| state | what the leader sends | transition |
 |---|---|---|
-| PROBE     | one message at a time from `next`, to find where logs agree | accepted → REPLICATE |
-| REPLICATE | a pipeline, `next` moves on with each message sent      | refused, disconnected → PROBE |
-| INSTALL   | nothing: the log is copied over the bulk stream          | the copy ended → PROBE |
+| PROBE | one message at a time from `next`, to find where the logs agree | accepted → REPLICATE |
+| REPLICATE | pipelined messages, each of which advances `next` | rejected or disconnected → PROBE |
+| INSTALL | nothing, while the log is copied over the bulk stream | install ended → PROBE |
 
-At most one SendEntries is with the driver for a peer, in any state.
+In every state, at most one SendEntries per peer is outstanding with the driver.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from replication.types import LogPosition, Offset, ReplicaId
 
 
 class ProgressState(Enum):
-    """How a peer is being served."""
+    """The mode in which the leader replicates to a peer."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -29,10 +29,11 @@ PROBE, REPLICATE, INSTALL = ProgressState.PROBE, ProgressState.REPLICATE, Progre
 
 
 class PeerProgress:
-    """One peer's place in the log. The leader keeps one for itself: only `match` counts there.
+    """One peer's position in the log. The leader also has one for itself, and uses only its
+    `match`.
 
-    Invariant: match <= next.end; `match` is fsynced by the peer and only falls when the peer
-    says that it lost its log; `inflight_bytes` is the sum over `_inflight`.
+    Invariant: match <= next.end. The peer has fsynced its log up to `match`, which decreases only
+    when the peer reports that it lost its log. `inflight_bytes` is the sum over `_inflight`.
     """
 
     __slots__ = (
@@ -54,24 +55,28 @@ class PeerProgress:
         self.match = Offset(0)
         self.next = next_position
         self.asked: LogPosition | None = None
-        """`previous` of the SendEntries that is with the driver."""
+        """The `previous` of the SendEntries that the driver has not carried out yet."""
         self.awaiting = False
-        """PROBE: the probe is on its way, or its answer is."""
+        """In state PROBE, whether a probe has been sent and is not answered yet."""
         self.told = Offset(0)
-        """Commit that the peer knows once it took everything that was sent."""
+        """The commit offset that the peer will know once it has accepted everything sent to it."""
         self.install_floor: Offset | None = None
-        """INSTALL: the copy may begin when the commit has reached this; None: it has begun."""
+        """In state INSTALL, the commit offset at which the install may begin. None once it has
+        begun.
+        """
         self._inflight: list[tuple[Offset, int]] = []
         self.inflight_bytes = 0
 
     def sent(self, last: LogPosition, size_bytes: int) -> None:
-        """REPLICATE: everything up to `last` is on its way."""
+        """Record that the entries up to `last` are in flight, in state REPLICATE."""
         self.next = last
         self._inflight.append((last.end, size_bytes))
         self.inflight_bytes += size_bytes
 
     def acknowledge(self, match: Offset) -> bool:
-        """The peer's fsynced log is the leader's up to `match`; True when that is news."""
+        """Record that the peer's fsynced log matches up to `match`. Return whether `match`
+        advanced.
+        """
         if match <= self.match:
             return False
         self.match = match
@@ -83,15 +88,15 @@ class PeerProgress:
         return True
 
     def probe(self, position: LogPosition) -> None:
-        """Ask from `position` whether the logs agree; what was in flight counts as lost."""
+        """Enter state PROBE at `position`. Messages in flight are treated as lost."""
         self._restart(PROBE, position)
 
     def replicate(self, position: LogPosition) -> None:
-        """The logs agree up to `position`: send on from there."""
+        """Enter state REPLICATE at `position`, up to which the logs agree."""
         self._restart(REPLICATE, position)
 
     def install(self, floor: Offset | None) -> None:
-        """Copy the log, once the commit has reached `floor`."""
+        """Enter state INSTALL. The install may begin once the commit offset has reached `floor`."""
         self._restart(INSTALL, self.next)
         self.install_floor = floor
 

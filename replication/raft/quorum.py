@@ -1,4 +1,4 @@
-"""Majorities: of one configuration, and of both while a joint one is in force (section 4.3)."""
+"""Quorum calculations for simple and joint configurations (Raft thesis section 4.3)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from replication.types import Membership, Offset, Replica
 
 
 def majority_end(ends: list[Offset]) -> Offset:
-    """Greatest end that a majority has reached. `ends`: one for each voter; is sorted in place."""
+    """Return the greatest end that a majority has reached.
+
+    `ends` has one value per voter, and is sorted in place.
+    """
     invariant(ends, "a configuration has no voters")
     ends.sort()
     # The voters at and above this index are a majority: n - (n - 1) // 2 == n // 2 + 1.
@@ -17,13 +20,16 @@ def majority_end(ends: list[Offset]) -> Offset:
 
 
 def joint_end(ends: list[Offset], old_ends: list[Offset]) -> Offset:
-    """Greatest end that a majority of each configuration has reached; no old one if empty."""
+    """Return the greatest end that a majority of each configuration has reached.
+
+    `old_ends` is empty if the configuration is not joint.
+    """
     end = majority_end(ends)
     return min(end, majority_end(old_ends)) if old_ends else end
 
 
 def has_quorum(membership: Membership, agreeing: Container[int]) -> bool:
-    """A majority of each configuration in force is in `agreeing` (replica ids)."""
+    """Return whether the replica ids in `agreeing` include a majority of each configuration."""
     return _majority(membership.voters, agreeing) and (
         not membership.old_voters or _majority(membership.old_voters, agreeing)
     )

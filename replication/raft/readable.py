@@ -1,4 +1,4 @@
-"""What others may read of a replica between steps; nothing here changes anything."""
+"""The read-only view of a replica, which other code may use between steps."""
 
 from __future__ import annotations
 
@@ -12,39 +12,38 @@ from replication.types import LogPosition, Membership, Offset, ReplicaId, Term
 
 
 class ReadableReplica:
-    """A replica's state, as properties."""
+    """Exposes a replica's state without changing it. It is the base class of `RaftReplica`."""
 
     _state: ReplicaState
     _leadership: Leadership | None
 
     @property
     def replica_id(self) -> ReplicaId:
-        """Of this replica, within its group."""
         return self._state.replica_id
 
     @property
     def role(self) -> Role:
-        """Role in `term`."""
+        """The replica's role in `term`."""
         return self._state.role
 
     @property
     def term(self) -> Term:
-        """Newest term that was seen; maybe not durable yet."""
+        """The highest term that the replica has seen. It may not be durable yet."""
         return self._state.term
 
     @property
     def vote(self) -> ReplicaId | None:
-        """Whom this replica voted for in `term`."""
+        """The candidate that this replica voted for in `term`."""
         return self._state.vote
 
     @property
     def leader(self) -> ReplicaId | None:
-        """Who leads `term`, as far as is known."""
+        """The leader of `term`, if it is known."""
         return self._state.leader
 
     @property
     def start(self) -> LogPosition:
-        """First offset held, and the term of the entry before it."""
+        """The first offset of the log, and the term of the entry before it."""
         return self._state.terms.start
 
     @property
@@ -54,12 +53,12 @@ class ReadableReplica:
 
     @property
     def durable_end(self) -> Offset:
-        """Exclusive end of what is fsynced of the log."""
+        """The exclusive end of the fsynced part of the log."""
         return self._state.writes.durable_end
 
     @property
     def commit_end(self) -> Offset:
-        """Exclusive end of what is known to be committed."""
+        """The exclusive end of the entries that are known to be committed."""
         return self._state.commit_end
 
     @property
@@ -69,62 +68,63 @@ class ReadableReplica:
 
     @property
     def membership(self) -> Membership:
-        """The configuration in force, committed or not."""
+        """The current configuration, committed or not."""
         return self._state.memberships.current
 
     @property
     def membership_committed(self) -> bool:
-        """The configuration in force is known to be committed."""
+        """Whether the current configuration is known to be committed."""
         return self._state.memberships.settled
 
     @property
     def lost(self) -> bool:
-        """See ReplicaLog.lost."""
+        """Whether the replica may have forgotten its votes. See `ReplicaLog.lost`."""
         return self._state.lost
 
     @property
     def needs_install(self) -> bool:
-        """The log is not whole; the replica neither votes nor acknowledges."""
+        """Whether the log is incomplete. The replica then neither votes nor acknowledges."""
         return self._state.needs_install
 
     @property
     def left_behind(self) -> bool:
-        """The group went on without what this replica lacks; see `recovery_epochs`."""
+        """Whether the log predates a known forced recovery. See `recovery_epochs`."""
         return is_left_behind(self._state)
 
     def force_refusal(self, survivors: Sequence[ReplicaId]) -> str | None:
-        """Why ForceMembership would be rejected; None when it would not."""
+        """Return why ForceMembership would be rejected, or None if it would be accepted."""
         return force_refusal(self._state, survivors)
 
     def is_ignored(self, sender: ReplicaId, term: Term) -> bool:
-        """What that replica says in that term is neither believed nor answered; see
-        `recovery_epochs`."""
+        """Return whether messages of that sender and term are ignored. See `recovery_epochs`."""
         return is_ignored(self._state, sender, term)
 
     @property
     def live(self) -> frozenset[ReplicaId]:
-        """Peers whose nodes answered lately, as the driver said last."""
+        """The peers whose nodes responded recently, as last reported by the driver."""
         return self._state.live
 
     @property
     def established(self) -> bool:
-        """This replica leads, and an entry of its own term is committed."""
+        """Whether this replica leads and has committed an entry of its own term."""
         leadership = self._leadership
         return leadership is not None and leadership.established
 
     @property
     def accepts_proposals(self) -> bool:
-        """This replica leads, and is not handing over: Propose is answered by AppendProposal."""
+        """Whether this replica leads with no transfer in progress, so Propose yields
+        AppendProposal.
+        """
         leadership = self._leadership
         return leadership is not None and leadership.accepts_proposals
 
     @property
     def transfer_target(self) -> ReplicaId | None:
-        """To whom leadership is being handed over."""
+        """The target of the leadership transfer that is in progress, if any."""
         return self._leadership.transfer_target if self._leadership is not None else None
 
     def match_ends(self) -> Mapping[ReplicaId, Offset]:
-        """As leader: fsynced match end of each member, by replica id; else empty."""
+        """Return the fsynced match offset of each member. It is empty except on the leader."""
         leadership = self._leadership
         if leadership is None:
             return {}

@@ -1,8 +1,8 @@
-"""Linearizable reads without writing to the log: ReadIndex (Raft thesis section 6.4).
+"""ReadIndex: linearizable reads that do not write to the log (Raft thesis section 6.4).
 
-A read may be served at the commit known when it arrived, once the leader knows that it still led
-at some moment after that: a quorum echoed its term in answer to a probe sent for the read. An
-echo for a later read confirms the earlier ones too.
+A read may be served at the commit offset that was known when it arrived, once the leader knows that
+it still led at some later moment. The leader knows this when a quorum has echoed its term in
+response to a probe sent for that read. The confirmation of a read also confirms all earlier reads.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ class _Read:
 
 
 class PendingReads:
-    """Reads of one leadership, in the order they came.
+    """The reads that wait for confirmation during one leadership, in the order of their arrival.
 
-    Invariant: at most `limit` are held, parked ones included; contexts are distinct.
+    Invariant: at most `limit` reads are held, including parked ones, and their contexts are
+    distinct.
     """
 
     __slots__ = ("_limit", "_parked", "_probed")
@@ -31,7 +32,9 @@ class PendingReads:
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._parked: dict[int, None] = {}
-        """Came before an entry of the term was committed: the leader's commit may be behind."""
+        """Reads that arrived before an entry of the term committed. Until then, the leader's commit
+        offset may be stale.
+        """
         self._probed: dict[int, _Read] = {}
 
     @property
@@ -40,20 +43,21 @@ class PendingReads:
         return next(reversed(self._probed), None)
 
     def park(self, context: int) -> int | None:
-        """Hold a read until the term is established; returns the context refused for it."""
+        """Hold a read until an entry of the term commits. Return the context it evicted, if any."""
         evicted = self._make_room(context)
         self._parked[context] = None
         return evicted
 
     def unpark(self) -> tuple[int, ...]:
-        """The parked reads, oldest first; they are no longer held."""
+        """Remove and return the parked reads, oldest first."""
         parked, self._parked = tuple(self._parked), {}
         return parked
 
     def begin(self, context: int, commit_end: Offset) -> int | None:
-        """Hold a read until leadership is confirmed; returns the context refused for it.
+        """Hold a read until leadership is confirmed. Return the context it evicted, if any.
 
-        The oldest is refused when there is no room: its probe is the likeliest to be lost.
+        When there is no room, the oldest read is evicted, because its probe is the most likely to
+        have been lost.
         """
         evicted = self._make_room(context)
         self._probed[context] = _Read(commit_end)
@@ -62,7 +66,7 @@ class PendingReads:
     def echo(
         self, sender: ReplicaId, context: int, own: ReplicaId, membership: Membership
     ) -> list[tuple[int, Offset]]:
-        """A voter answered; the reads this confirms, oldest first, with their commit ends."""
+        """Record a voter's echo. Return the confirmed reads and commit offsets, oldest first."""
         read = self._probed.get(context)
         if read is None:
             return []
@@ -78,7 +82,7 @@ class PendingReads:
         return ready
 
     def drain(self) -> tuple[int, ...]:
-        """Every context that is held, oldest first; none is afterwards."""
+        """Remove and return the contexts of all reads, oldest first."""
         every = (*self._probed, *self._parked)
         self._probed, self._parked = {}, {}
         return every

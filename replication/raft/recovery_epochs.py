@@ -1,30 +1,31 @@
-"""Recovery epochs: how a group goes on whose majority is gone for good, and what keeps the dead
-from it.
+"""Recovery epochs let a group continue after permanently losing its majority, and fence old
+members.
 
-The upper 32 bits of a term are its recovery epoch, the lower 32 count elections. Elections never
-leave their recovery epoch; only a forced recovery (`force`) begins the next one. It is an
-operator's decision, and it breaks one invariant on purpose:
+The upper 32 bits of a term are its recovery epoch, and the lower 32 bits count elections. An
+election never changes the recovery epoch. Only a forced recovery (ForceMembership) begins the next
+one. That is an operator's decision, and it deliberately breaks one invariant:
 
-- Leader completeness (Raft thesis section 3.6.3) does not hold across it. What the lost majority
-  committed and the surviving replica does not have is gone, and nobody can tell what it was.
+- Leader completeness (Raft thesis section 3.6.3) does not hold across a forced recovery. Entries
+  that the lost majority committed and the survivor lacks are lost, and cannot be identified.
 
-Everything else holds, because of four rules. "Of a recovery epoch" is said of a log by its last
-entry.
+Four rules preserve all other invariants. The recovery epoch of a log is that of its last entry.
 
-1. The survivor keeps its whole log, what was never known to be committed included, and appends
-   the membership of the survivors in the first term of the next recovery epoch. Term, vote and
-   entry are durable before it counts its own vote. No other replica has an entry of that term: it
-   names this replica, and a recovery epoch is reached only through a replica that began it.
-2. What a replica of an earlier recovery epoch says is neither believed nor answered unless the
-   membership names it. So those left behind never learn a term of the new recovery epoch, and can
-   not outbid it.
-3. A replica campaigns, and is voted for, only with a log of the newest recovery epoch that it, or
-   the voter, knows. Those left behind that hear of the new recovery epoch (its leader is announced
-   to all nodes) stop leading and campaigning.
-4. A follower whose log is of an earlier recovery epoch than its leader's term believes nothing
-   because it is committed here: it compares, and where the logs part below its commit, or below its
-   start, it asks for a snapshot install. So a replica that is taken in again comes to equal the
-   survivor.
+1. The survivor keeps its whole log, including entries that were never known to be committed. It
+   appends the configuration of the survivors in the first term of the next recovery epoch. The
+   term, the vote and this entry are durable before it counts its own vote. No other replica has an
+   entry of that term, because the term encodes this replica's id, and a recovery epoch is reached
+   only through a replica that began it.
+2. A message from an earlier recovery epoch is neither processed nor answered, unless its sender is
+   in the current configuration. Replicas that were left behind therefore never adopt a term of the
+   new recovery epoch, and cannot exceed it.
+3. A replica campaigns only if its log is in the newest recovery epoch that it knows. It gets a vote
+   only if its log is in the newest recovery epoch that the voter knows. The new leader is announced
+   to all nodes, and a replica that was left behind stops leading and campaigning when it receives
+   the announcement.
+4. A follower whose log is in an earlier recovery epoch than its leader's term does not assume that
+   its committed entries match. It compares them, and asks for a snapshot install if the logs
+   diverge below its commit offset or below its start. A replica that rejoins therefore ends up with
+   the survivor's log.
 """
 
 from __future__ import annotations
@@ -37,36 +38,38 @@ from replication.raft.replica_state import ReplicaState
 from replication.types import Membership, ReplicaId, Term
 
 RECOVERY_EPOCH_BITS: Final = 32
-"""Terms of one recovery epoch: more elections than a group can hold."""
+"""The number of low bits of a term that count elections. No group can hold that many elections."""
 
 
 def recovery_epoch_of(term: Term) -> int:
-    """The recovery epoch, from 0."""
+    """Return the recovery epoch of a term. Recovery epochs count from 0."""
     return term >> RECOVERY_EPOCH_BITS
 
 
 def first_term_after(term: Term, replica_id: ReplicaId) -> Term:
-    """The first term of the next recovery epoch, as this replica begins it.
+    """Return the term with which this replica would begin the next recovery epoch.
 
-    It names the replica, so that two replicas that begin the same recovery epoch, each without the
-    other, share no term: an operator's mistake, but log matching survives it.
+    The term encodes the replica's id. If an operator mistakenly forces two replicas into the same
+    recovery epoch independently, they share no term, so log matching still holds.
     """
     return Term((recovery_epoch_of(term) + 1) << RECOVERY_EPOCH_BITS | (replica_id & 0xFFFF) << 16)
 
 
 def newest_recovery_epoch(state: ReplicaState) -> int:
-    """The newest recovery epoch that the replica knows of."""
+    """Return the newest recovery epoch that the replica knows."""
     return max(recovery_epoch_of(state.term), recovery_epoch_of(state.heard_term))
 
 
 def is_left_behind(state: ReplicaState) -> bool:
-    """A newer recovery epoch is known than the log is of: it lacks what that recovery epoch began
-    with."""
+    """Return whether the replica knows a newer recovery epoch than that of its log.
+
+    The log then lacks the entry with which that recovery epoch began.
+    """
     return recovery_epoch_of(state.terms.end.term) < newest_recovery_epoch(state)
 
 
 def is_ignored(state: ReplicaState, sender: ReplicaId, term: Term) -> bool:
-    """The sender was left behind by a forced recovery: neither believe nor answer it."""
+    """Return whether a forced recovery removed the sender, so that it must be ignored."""
     return (
         recovery_epoch_of(term) < recovery_epoch_of(state.term)
         and state.memberships.current.find(sender) is None
@@ -74,12 +77,12 @@ def is_ignored(state: ReplicaState, sender: ReplicaId, term: Term) -> bool:
 
 
 def ignores(state: ReplicaState, message: Message) -> bool:
-    """As `is_ignored`, of a message."""
+    """Return whether `is_ignored` applies to the message's sender and term."""
     return message.term < state.term and is_ignored(state, message.sender, message.term)
 
 
 def force_refusal(state: ReplicaState, survivors: Sequence[ReplicaId]) -> str | None:
-    """Why this replica can not go on alone with `survivors`; None when it can."""
+    """Return why this replica cannot force a recovery with `survivors`, or None if it can."""
     membership = state.memberships.current
     if state.needs_install and not state.lost:
         return "its log is damaged, and waits for a copy"
@@ -96,7 +99,7 @@ def force_refusal(state: ReplicaState, survivors: Sequence[ReplicaId]) -> str | 
 
 
 def surviving_membership(state: ReplicaState, survivors: Sequence[ReplicaId]) -> Membership:
-    """The survivors vote, nobody else is a member."""
+    """Return the configuration in which the survivors are the voters and the only members."""
     membership = state.memberships.current
     found = (membership.find(survivor) for survivor in sorted(set(survivors)))
     return Membership(tuple(r for r in found if r is not None), version=membership.version)

@@ -1,6 +1,8 @@
-"""One replica of one group: events in, effects out; no I/O, no clock, no randomness.
+"""The state machine of one Raft replica. It turns events into effects, without I/O, clock or
+randomness.
 
-Who acts on what (rows: events; a dash: ignored; "adopt": take a higher term, follow):
+The table shows how each role reacts to each event. A dash means that the event is ignored. "Adopt"
+means that the replica adopts the higher term and becomes a follower.
 
 | event              | follower        | pre-candidate   | candidate       | leader            |
 |---|---|---|---|---|
@@ -8,17 +10,18 @@ Who acts on what (rows: events; a dash: ignored; "adopt": take a higher term, fo
 | pre-vote majority  | –               | candidate       | –               | –                 |
 | vote majority      | –               | –               | leader          | –                 |
 | TimeoutNow         | candidate       | candidate       | adopt, candidate| –                 |
-| AppendEntries, LeadershipProbe, LeaderHeard of its term | take | follower | follower | violation |
+| AppendEntries, LeadershipProbe, LeaderHeard of its term | process | follower | follower | violation |
 | any higher term    | adopt           | adopt           | adopt           | adopt             |
-| LivePeersChanged   | noted           | noted           | noted           | no quorum: follower |
+| LivePeersChanged   | recorded        | recorded        | recorded        | no quorum: follower |
 | own removal commits| –               | –               | –               | follower          |
 | ForceMembership    | candidate       | candidate       | candidate       | candidate         |
 | CopyWanted         | ask the leader  | –               | –               | –                 |
-| LeaderAnnounced in a later recovery epoch | noted | follower      | follower        | follower          |
+| LeaderAnnounced in a later recovery epoch | recorded | follower   | follower        | follower          |
 
-Higher terms are adopted from every message except a pre-vote (asked or granted), and except a
-VoteRequest while the leader lives. A replica campaigns while it is a voter, or its removal is not
-known to be committed; never when it needs an install, or was left behind (`recovery_epochs`).
+A higher term is adopted from every message, with two exceptions: a pre-vote request or granted
+pre-vote, and a VoteRequest that arrives while the leader is alive. A replica campaigns while it is
+a voter, or while its removal is not known to be committed. It never campaigns if it needs an
+install or was left behind by a forced recovery (`recovery_epochs`).
 """
 
 from __future__ import annotations
@@ -98,10 +101,11 @@ from replication.types import (
 
 
 class RaftReplica(ReadableReplica):
-    """A replica. Call `step` with one event at a time and carry out the effects in order.
+    """One replica of a Raft group. Call `step` with one event at a time, and run its effects in
+    order.
 
-    Invariant: `_leadership` exists exactly while the role is LEADER, `_campaign` exactly while it
-    is PRE_CANDIDATE or CANDIDATE.
+    Invariant: `_leadership` is set exactly while the role is LEADER, and `_campaign` exactly while
+    it is PRE_CANDIDATE or CANDIDATE.
     """
 
     def __init__(
@@ -117,19 +121,22 @@ class RaftReplica(ReadableReplica):
         log_starts: Iterable[tuple[Offset, Offset]] = (),
         lost: bool = False,
     ) -> None:
-        """Start as a follower from recovered, durable state; the commit starts at `start`.
+        """Start as a follower from recovered, durable state. The commit offset begins at `start`.
 
         Args:
-            replica_id: this replica's id within the group.
-            hard_state: term and vote as last made durable.
-            start: first offset held, with the term of the entry before it.
-            end: exclusive end of the durable log, with its last entry's term.
+            replica_id: This replica's id within the group.
+            hard_state: The term and vote that were last made durable.
+            start: The first offset of the log, with the term of the entry before it.
+            end: The exclusive end of the durable log, with its last entry's term.
             terms: (term, first offset) of each term in the log, ascending.
-            memberships: the one in force at `start`, then each later one at its entry's offset.
-            needs_install: the log was damaged: never vote or acknowledge before an install.
-            limits: bounds; the defaults of RaftLimits when None.
-            log_starts: (offset of the entry, start) of the LogStartMoved entries in the log.
-            lost: votes may be forgotten: never take part again, unless it is forced to.
+            memberships: The configuration in effect at `start`, then each later one with the offset
+                of its entry.
+            needs_install: The log was damaged, so the replica must not vote or acknowledge before a
+                snapshot install.
+            limits: The limits, or None for the defaults of RaftLimits.
+            log_starts: (entry offset, new start) of each LogStartMoved entry in the log.
+            lost: Votes may have been forgotten, so the replica must not participate again except
+                through a forced recovery.
         """
         self._state = ReplicaState(
             replica_id=replica_id,
@@ -145,10 +152,10 @@ class RaftReplica(ReadableReplica):
         self._campaign: Campaign | None = None
 
     def step(self, event: Event) -> list[Effect]:
-        """Take one event; returns what is to be done, in that order, before the next step.
+        """Process one event, and return the effects to carry out, in order, before the next step.
 
         Raises:
-            InvariantViolation: something that can not be true is; the replica must not go on.
+            InvariantViolation: An invariant is broken. The replica must not be used again.
         """
         state = self._state
         effects: list[Effect] = []
@@ -159,7 +166,7 @@ class RaftReplica(ReadableReplica):
     # Roles and terms --------------------------------------------------------------------------
 
     def _follow(self, term: Term, leader: ReplicaId | None, vote: ReplicaId | None = None) -> None:
-        """Be a follower in `term`, the own or a later one; `vote` is given in a later one."""
+        """Become a follower in the current or a later term. `vote` is cast only in a later term."""
         state = self._state
         self._campaign = None
         leadership, self._leadership = self._leadership, None
@@ -170,7 +177,7 @@ class RaftReplica(ReadableReplica):
             leadership.refuse_reads()
 
     def _hear_leader(self, term: Term, leader: ReplicaId) -> bool:
-        """Something came from the leader of `term`; False when that term is over."""
+        """Follow the leader of `term` after contact from it. Return False if that term is stale."""
         state = self._state
         if term < state.term:
             return False
@@ -194,7 +201,7 @@ class RaftReplica(ReadableReplica):
             self._campaign = ask_votes(state, transfer=False)
             return
         self._campaign = None
-        # The first entry is appended before anyone hears of the role and may propose.
+        # Append the no-op before observers learn of the new role and can propose.
         self._leadership = leadership = Leadership(state)
         leadership.begin()
         state.become(Role.LEADER, state.replica_id)
@@ -288,7 +295,7 @@ class RaftReplica(ReadableReplica):
             state.effects.append(MembershipChangeRejected(reason))
             return
         membership = surviving_membership(state, event.survivors)
-        # Votes that it forgot were of the recovery epoch that ends here.
+        # Any forgotten votes belong to the recovery epoch that ends here.
         state.needs_install = state.lost = False
         self._follow(first_term_after(state.term, state.replica_id), None, vote=state.replica_id)
         state.append_control(membership)
@@ -321,7 +328,8 @@ class RaftReplica(ReadableReplica):
         forgot = state.needs_install
         state.replace_log(terms, event.memberships, event.log_starts)
         if forgot and state.vote is None and state.leader is not None:
-            # It may have voted in this term and forgotten it with its log: not a second time.
+            # The replica may have lost a vote of this term along with its log. Record a vote for
+            # the leader, so that it cannot vote a second time.
             state.persist(state.term, state.leader)
 
     def _copy_wanted(self, _: CopyWanted) -> None:
@@ -350,7 +358,7 @@ class RaftReplica(ReadableReplica):
 
     def _vote_request(self, request: VoteRequest, *, leader_live: bool) -> None:
         state = self._state
-        # A leader steps down when it loses its quorum; until then it lives.
+        # A leader counts itself as live, because it steps down when it loses its quorum.
         live = (leader_live or state.role is Role.LEADER) and not request.leadership_transfer
         if request.pre_vote:
             answer_pre_vote(state, request, leader_live=live)
@@ -378,7 +386,7 @@ class RaftReplica(ReadableReplica):
     def _append_entries(self, message: AppendEntries) -> None:
         state = self._state
         if message.term < state.term:
-            # Tells a deposed leader so.
+            # The response tells a deposed leader about the newer term.
             state.send(
                 AppendEntriesResponse(state.replica_id, message.sender, state.term, False),
                 state.hard_state_write,

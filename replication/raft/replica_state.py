@@ -1,7 +1,7 @@
-"""What one replica is: its hard state, its log as the core sees it, its commit.
+"""The state that all roles share: the term, the vote, the shape of the log and the commit offset.
 
-The parts that decide (`elections`, `following`, `leadership`) share this one state and write
-what they want done to `effects`; `replica` owns it and chooses who acts.
+`elections`, `following` and `leadership` all work on this one object, and append their output to
+its `effects`. `replica` owns it and dispatches each event to one of them.
 """
 
 from __future__ import annotations
@@ -43,14 +43,16 @@ TRANSITIONS: dict[Role, tuple[Role, ...]] = {
     Role.CANDIDATE: (Role.FOLLOWER, Role.PRE_CANDIDATE, Role.LEADER),
     Role.LEADER: (Role.FOLLOWER,),
 }
-"""Roles that may follow each role. A follower skips the pre-vote when told to (TimeoutNow)."""
+"""The roles that may follow each role. A follower skips the pre-vote when it receives TimeoutNow.
+"""
 
 
 class ReplicaState:
-    """The state of one replica.
+    """The state of one replica, which all roles share.
 
-    Invariant: term and commit never fall (a log that needs an install excepted: it forgot what
-    it had); commit_end lies within the log; at most one leader is known in a term.
+    Invariant: the term and the commit offset never decrease, except that a log which needs an
+    install has lost what it had. `commit_end` lies within the log. At most one leader is known per
+    term.
     """
 
     __slots__ = (
@@ -94,29 +96,30 @@ class ReplicaState:
         self.leader: ReplicaId | None = None
         self._announced = RoleChanged(self.role, self.term, self.leader)
         self.live: frozenset[ReplicaId] = frozenset()
-        """Peers whose nodes answered lately, as the driver said last."""
+        """The peers whose nodes responded recently, as last reported by the driver."""
         self.needs_install = needs_install or lost
         self.lost = lost
-        """It may have forgotten votes: nothing but an operator's will makes it take part again."""
+        """Whether the replica may have forgotten votes. Only a forced recovery lets it participate
+        again.
+        """
         self.terms = terms
-        """The shape of the log; `terms.end` is its end."""
+        """The terms of the log by offset. `terms.end` is the end of the log."""
         self.memberships = MembershipHistory(memberships)
         self.writes = PendingWrites(terms.end.end)
         self.commit_end: Offset = terms.start.end
         self.memberships.commit(self.commit_end)
         self._log_starts: list[tuple[Offset, Offset]] = list(log_starts)
-        """(offset of the entry, start) of control entries above the commit that move the log's
-        start."""
+        """(entry offset, new start) for each uncommitted control entry that moves the log's start.
+        """
         self._hard_state_write = SENT_AT_ONCE
         self.heard_term: Term = hard_state.term
-        """Newest term in which the group is said to be led; matters by its recovery epoch only
-        (`recovery_epochs`)."""
+        """The newest term for which a leader was announced. Only its recovery epoch matters."""
         self.effects: list[Effect] = []
 
     # Hard state and role ----------------------------------------------------------------------
 
     def persist(self, term: Term, vote: ReplicaId | None) -> None:
-        """Take term and vote, and have them written."""
+        """Set the term and the vote, and request that they be written."""
         invariant(
             term > self.term or (term == self.term and self.vote in {None, vote}),
             "a term falls, or a vote changes within its term",
@@ -131,11 +134,11 @@ class ReplicaState:
 
     @property
     def hard_state_write(self) -> WriteSequence:
-        """The write that makes term and vote durable; 0 when they are."""
+        """The write that makes the term and the vote durable, or 0 if they already are."""
         return self.writes.outstanding(self._hard_state_write)
 
     def become(self, role: Role, leader: ReplicaId | None) -> None:
-        """Change role or known leader within the term (or in one just taken)."""
+        """Change the role or the known leader in the current term, which may just have been set."""
         invariant(
             role in TRANSITIONS[self.role],
             "an illegal change of role",
@@ -157,7 +160,7 @@ class ReplicaState:
     # The log ----------------------------------------------------------------------------------
 
     def append_control(self, body: ControlBody) -> Offset:
-        """Append a control entry in the current term; returns its offset."""
+        """Append a control entry in the current term, and return its offset."""
         base = self.terms.end.end
         end = Offset(base + 1)
         self.terms.append(self.term, end)
@@ -169,16 +172,16 @@ class ReplicaState:
         return base
 
     def take_membership(self, offset: Offset, membership: Membership) -> None:
-        """An entry at `offset` that was just appended puts this membership in force."""
+        """Put into effect the configuration of the entry that was just appended at `offset`."""
         self.memberships.append(offset, membership)
         self.effects.append(MembershipChanged(membership, committed=False))
 
     def take_log_start(self, offset: Offset, start: Offset) -> None:
-        """An entry at `offset` that was just appended moves the log's start when it commits."""
+        """Record that the entry just appended at `offset` moves the log's start when it commits."""
         self._log_starts.append((offset, start))
 
     def truncate(self, cut: Offset) -> None:
-        """Remove [cut, ...), with the configurations that came into force there."""
+        """Remove [cut, ...), and revert the configurations in that range."""
         invariant(
             cut >= self.commit_end,
             "committed entries would be overwritten",
@@ -197,7 +200,7 @@ class ReplicaState:
             )
 
     def advance_commit(self, end: Offset) -> bool:
-        """Everything below `end` is committed; True when that newly includes a configuration."""
+        """Advance the commit offset to `end`. Return whether that committed a configuration."""
         invariant(
             self.commit_end < end <= self.terms.end.end,
             "the commit goes back, or beyond the log",
@@ -220,7 +223,7 @@ class ReplicaState:
             self.effects.append(LogStartCommitted(start))
 
     def release(self, start: Offset) -> None:
-        """The log begins at a committed offset now; an older one changes nothing."""
+        """Move the log's start forward to a committed offset. An earlier offset is ignored."""
         if start > self.terms.start.end:
             invariant(
                 start <= self.commit_end,
@@ -236,7 +239,7 @@ class ReplicaState:
         memberships: Iterable[tuple[Offset, Membership]],
         log_starts: Iterable[tuple[Offset, Offset]],
     ) -> None:
-        """A durable copy of committed bytes is the log now."""
+        """Replace the log with an installed copy, which is durable and entirely committed."""
         end = terms.end.end
         invariant(
             end >= self.commit_end or self.needs_install,

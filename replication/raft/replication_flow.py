@@ -1,7 +1,7 @@
-"""A leader's half of replication: what goes to which peer (Raft thesis sections 3.5, 10.2.1).
+"""The leader's side of log replication: what to send to each peer (thesis sections 3.5 and 10.2.1).
 
-The driver reads and sends entries when it can: SendEntries asks, EntriesSent tells what went.
-Peers are served in the order of their ids.
+The driver reads and sends entries when it can. The core requests them with SendEntries, and the
+driver reports what it sent with EntriesSent. Peers are served in the order of their ids.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from replication.types import LogPosition, Membership, Offset, ReplicaId
 
 
 class ReplicationFlow:
-    """Progress of every peer of a leader, and what each is to be sent.
+    """Tracks the progress of a leader's peers, and decides what to send to each.
 
-    Invariant: one SendEntries at most is with the driver for a peer; a peer's `next` is the
-    boundary of an entry of the leader's log, or lies below its start only while INSTALL.
+    Invariant: at most one SendEntries per peer is outstanding with the driver. A peer's `next` is
+    an entry boundary of the leader's log. It lies below the log's start only in state INSTALL.
     """
 
     __slots__ = ("_by_id", "_first", "_flush_asked", "_state", "peers")
@@ -34,11 +34,11 @@ class ReplicationFlow:
         self._flush_asked = False
 
     def find(self, replica_id: ReplicaId) -> PeerProgress | None:
-        """The peer of that id, or None."""
+        """Return the peer with this id, or None."""
         return self._by_id.get(replica_id)
 
     def set_members(self, membership: Membership, next_position: LogPosition) -> None:
-        """Keep the progress of those who stay; newcomers are probed from `next_position`."""
+        """Keep the progress of the remaining members, and probe new ones from `next_position`."""
         own = self._state.replica_id
         kept = self._by_id
         self._by_id = {}
@@ -51,7 +51,7 @@ class ReplicationFlow:
     # Sending ----------------------------------------------------------------------------------
 
     def send_new(self) -> None:
-        """The log grew: pass it on to every peer that can take it."""
+        """Send newly appended entries to every peer that can accept them."""
         for peer in self.peers:
             self._pump(peer)
 
@@ -74,7 +74,7 @@ class ReplicationFlow:
         state.effects.append(SendEntries(peer.replica_id, peer.next, state.limits.append_bytes_max))
 
     def entries_sent(self, event: EntriesSent) -> None:
-        """The driver carried out a SendEntries."""
+        """Update a peer's progress after the driver has carried out a SendEntries."""
         peer = self._by_id.get(event.to)
         if peer is None or peer.asked is None or peer.asked != event.previous:
             return
@@ -117,12 +117,12 @@ class ReplicationFlow:
             )
         )
 
-    # Answers ----------------------------------------------------------------------------------
+    # Responses --------------------------------------------------------------------------------
 
     def accepted(self, peer: PeerProgress, match_end: Offset) -> bool:
-        """The peer took what it was sent; True when its match grew."""
+        """Handle a successful append response. Return whether the peer's match offset advanced."""
         if peer.state is INSTALL:
-            # Said before the peer told that it needs a copy.
+            # The peer sent this response before it reported that it needs an install.
             return False
         state = self._state
         invariant(
@@ -144,7 +144,7 @@ class ReplicationFlow:
         return news
 
     def refused(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
-        """The logs do not agree where the peer was asked."""
+        """Handle a rejected append: probe at an earlier position, or start a snapshot install."""
         if answer.needs_install:
             self._install_damaged(peer)
             return
@@ -165,9 +165,9 @@ class ReplicationFlow:
         self._pump(peer)
 
     def lost(self, peer: PeerProgress, *, driver_forgot: bool) -> None:
-        """What was on its way to the peer, or its answers, may be lost: probe from its match.
+        """Probe the peer from its match offset, because messages or responses may have been lost.
 
-        `driver_forgot`: the SendEntries that was with the driver is gone too.
+        `driver_forgot` means that the driver has also dropped the outstanding SendEntries.
         """
         if driver_forgot:
             peer.asked = None
@@ -180,12 +180,12 @@ class ReplicationFlow:
                 return
             peer.probe(point)
         else:
-            # Nothing is known of its log: ask at the point that was chosen before.
+            # The peer's log is unknown, so repeat the probe at the same position.
             peer.probe(peer.next)
         self._pump(peer)
 
     def _position(self, end: Offset) -> LogPosition | None:
-        """The position that ends there; None below the log's start."""
+        """Return the position that ends at `end`, or None if it is below the log's start."""
         term = self._state.terms.term_at(end)
         return None if term is None else LogPosition(term, end)
 
@@ -196,10 +196,10 @@ class ReplicationFlow:
         self._state.effects.append(BeginInstall(peer.replica_id))
 
     def _install_damaged(self, peer: PeerProgress) -> None:
-        """The peer lost what it acknowledged: no copy may lack any of that.
+        """Schedule an install for a peer that lost entries which it had acknowledged.
 
-        What it acknowledged in earlier terms is committed once this term is established, and what
-        it did in this term lies below its match.
+        The copy must contain all of those entries. Those from earlier terms are committed once an
+        entry of this term is. Those from this term lie below the peer's match offset.
         """
         if peer.state is INSTALL:
             return
@@ -209,8 +209,12 @@ class ReplicationFlow:
         self.begin_installs()
 
     def _install_wanted(self, peer: PeerProgress) -> None:
-        """The peer goes on until the copy is there. It asks again when the commit has not got to
-        what it acknowledged, which no copy may lack: without it the commit may not get there."""
+        """Start the install that a working peer requested, if all it acknowledged is committed.
+
+        The copy must contain every entry that the peer acknowledged. If the commit offset is not
+        there yet, the peer keeps replicating and asks again later, because the commit offset might
+        never get there without this peer.
+        """
         if peer.state is not INSTALL and self._floor(peer) <= self._state.commit_end:
             self._install(peer)
 
@@ -218,13 +222,13 @@ class ReplicationFlow:
         return max(peer.match, Offset(self._first + 1))
 
     def begin_installs(self) -> None:
-        """The commit moved: begin the copies that waited for it."""
+        """Begin the installs that were waiting for the commit offset to advance."""
         for peer in self.peers:
             if peer.install_floor is not None and peer.install_floor <= self._state.commit_end:
                 self._install(peer)
 
     def install_succeeded(self, peer: PeerProgress, end: LogPosition) -> None:
-        """The peer holds a durable copy up to `end`."""
+        """Resume replication to a peer that now has a durable copy up to `end`."""
         if peer.state is not INSTALL:
             return
         peer.probe(end)
@@ -232,22 +236,22 @@ class ReplicationFlow:
         self._pump(peer)
 
     def install_failed(self, peer: PeerProgress) -> None:
-        """The copy did not get through: the peer's next answer begins another."""
+        """Probe the peer after a failed install. Its next response starts another install."""
         if peer.state is INSTALL:
             peer.probe(self._state.terms.end)
             self._pump(peer)
 
     def log_trimmed(self) -> None:
-        """The log's start moved: peers that need what is gone need a copy."""
+        """Start an install for each peer that needs entries below the log's new start."""
         start = self._state.terms.start.end
         for peer in self.peers:
             if peer.state is not INSTALL and peer.next.end < start:
                 self._install(peer)
 
-    # News of the commit -----------------------------------------------------------------------
+    # Sending the commit offset ----------------------------------------------------------------
 
     def ask_flush(self) -> None:
-        """Ask for a CommitFlush when a peer would not hear of the commit by what it is sent."""
+        """Request a CommitFlush if no pending message would give some peer the commit offset."""
         if self._flush_asked:
             return
         commit_end = self._state.commit_end
@@ -258,9 +262,10 @@ class ReplicationFlow:
                 return
 
     def flush_commit(self, *, last_words: bool = False) -> None:
-        """Tell the commit to those who have not heard of it.
+        """Send the commit offset to the peers that have not been sent it.
 
-        `last_words`: the leader retires; what the driver has yet to send will not be sent.
+        `last_words` means that the leader is stepping down, so the driver will not carry out the
+        outstanding SendEntries.
         """
         self._flush_asked = False
         commit_end = self._state.commit_end

@@ -1,14 +1,15 @@
-"""Terms of a log by offset, and the point at which two logs diverge.
+"""Maps the offsets of a log to terms, and finds the point at which two logs diverge.
 
-A log is a handful of runs, each of one term. Knowing where each run starts is enough to answer
-"which term is at this offset" and to find, from one refused AppendEntries, where a follower's log
-leaves the leader's (Raft thesis section 5.3, end, asks for one entry a round trip or one term a
-round trip; here a divergence within one foreign run costs one, see `greatest_common`).
+A log consists of a few runs of entries, one per term. The first offset of each run is enough to
+look up the term at any offset. It is also enough to find, from one rejected AppendEntries, where a
+follower's log diverges from the leader's. The Raft thesis (end of section 5.3) backs up by one
+entry or one term per round trip. Here a divergence within one conflicting run costs one round trip
+(see `greatest_common`).
 
-Boundaries. Entries take several offsets, so a position in the middle of an entry must never be
-sent as `previous`. The table does not know the boundaries of entries, but it knows enough of
-them: both ends of every run, the log's end, and any position that another replica reports in the
-term this log has there (one leader a term: the entry is the same in both logs).
+An entry can occupy several offsets, and a position inside an entry must never be sent as
+`previous`. The table does not know all entry boundaries, but it knows enough of them: both ends of
+every run, the log's end, and any position that another replica reports with the same term as this
+log has there. The last holds because a term has one leader, so the entry is the same in both logs.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from replication.types import LogPosition, Offset, Term
 
 
 class TermTable:
-    """Terms of [start.end, end.end), as runs.
+    """The terms of the offsets in [start.end, end.end), stored as runs.
 
-    Invariant: `_terms` and `_firsts` are strictly ascending and of one length; `_firsts[0]` is
-    `start.end`; both are empty exactly when the log is; `end.term` is the last run's term, or
-    `start.term` for an empty log.
+    Invariant: `_terms` and `_firsts` are strictly ascending and have the same length. `_firsts[0]`
+    is `start.end`. Both lists are empty exactly when the log is. `end.term` is the last run's term,
+    or `start.term` for an empty log.
     """
 
     __slots__ = ("_firsts", "_terms", "end", "start")
@@ -34,7 +35,7 @@ class TermTable:
     def __init__(
         self, start: LogPosition, end: LogPosition, runs: Iterable[tuple[Term, Offset]]
     ) -> None:
-        """Take a log's runs (term, first offset), ascending; those below `start` are clipped."""
+        """Build the table from ascending (term, first offset) pairs, clipped at `start`."""
         self.start, self.end = start, end
         self._terms: list[Term] = []
         self._firsts: list[Offset] = []
@@ -100,15 +101,17 @@ class TermTable:
         self.end = LogPosition(self._terms[-1], cut) if keep else self.start
 
     def released(self, start: Offset) -> TermTable:
-        """The table of what is left when [..., start) is forgotten."""
+        """Return the table that remains when the offsets below `start` are deleted."""
         term = self.term_at(start)
         if term is None:
             violate("a start lies outside the log", start=start, log=(self.start, self.end))
         return TermTable(LogPosition(term, start), self.end, self.runs)
 
     def term_at(self, end: Offset) -> Term | None:
-        """Term of the entry that holds offset `end - 1`; `start.term` at the start; None
-        outside [start.end, end.end]."""
+        """Return the term of the entry that contains offset `end - 1`.
+
+        Return `start.term` at the log's start, and None outside [start.end, end.end].
+        """
         last = self.end
         if end == last.end:
             return last.term
@@ -120,13 +123,15 @@ class TermTable:
         return self._terms[bisect_left(self._firsts, end) - 1]
 
     def holds(self, position: LogPosition) -> bool:
-        """The log has an entry of that term that ends there, or starts there."""
+        """Return whether the log has `position.term` just below `position.end`, or starts there."""
         return self.term_at(position.end) == position.term
 
     def latest_at_or_below(self, position: LogPosition) -> LogPosition | None:
-        """What a follower answers when `position` is not in its log: the greatest position at or
-        below `position.end` in a term at or below `position.term`; None when it would lie below
-        the start."""
+        """Return the hint that a follower sends when `position` is not in its log.
+
+        The hint is the greatest position at or below `position.end` whose term is at or below
+        `position.term`. Return None if it would lie below the log's start.
+        """
         start = self.start
         if position.end < start.end or position.term < start.term:
             return None
@@ -138,12 +143,15 @@ class TermTable:
         return LogPosition(self._terms[index - 1], min(position.end, self._run_end(index - 1)))
 
     def greatest_common(self, hint: LogPosition) -> LogPosition | None:
-        """What a leader tries after a follower's hint; None when the logs part below the start.
+        """Return the position that a leader probes next after a follower's hint.
 
-        With a run of the hint's term here, the two logs share it up to the shorter end: that is
-        the point. Without one, all the follower has in that term is foreign; the next thing to
-        ask is the end of the last run here of a lower term, whose answer names the point.
-        Either way the answer is the boundary of an entry.
+        If this log has a run of the hint's term, the two logs share that run up to the shorter of
+        its two ends, which is the result. Otherwise all of the follower's entries of that term
+        conflict. The result is then the end of this log's last run of a lower term, and the
+        response to that probe identifies the common point. In both cases the result is an entry
+        boundary.
+
+        Return None if the logs diverge below this log's start.
         """
         start = self.start
         if hint.end < start.end or hint.term < start.term:

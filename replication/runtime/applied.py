@@ -1,18 +1,19 @@
-"""The committed side of the runtime: the state that follows from the log, and how it follows.
+"""The committed side of the runtime: it applies committed records to the state machine.
 
-Runs on every replica, learners included. One task reads committed entries in order, replays their
-records, and takes snapshots; it yields to the loop after each chunk.
+This runs on every replica, including learners. One task reads committed entries in order, replays
+their records and takes snapshots. It yields to the event loop after each chunk.
 
-The leader replays what it has replayed once already, when it decided. That costs 20 µs for a commit
-of one offset, where replicating it costs a thousand; and what a leader answers from is read from its
-log as on every follower, so that a record which does not read back as it was written is found at
-once, not by the next leader.
+The leader replays each record a second time here, having replayed it once when it decided the
+command. For a commit of one consumer offset, that costs 20 µs, while replicating it costs 1,000 µs.
+In return, the leader serves state that was read from its log, as on every follower. A record that
+does not read back as it was written is thus detected immediately, and not by the next leader.
 
-Invariant: `state` is the fold of `replay` over the committed records below `end`, and `end` never
-moves back except when the log was replaced by a copy.
-Invariant: a failure to read, decode or replay ends it for good, with the reason in `failure`; a
-record is never skipped. What is damaged on this disk only is waited for: the log's owner has heard
-of it, and repairs it from a peer.
+Invariant: `state` is the fold of `replay` over the committed records below `end`. `end` never
+decreases, except when a snapshot install has replaced the log.
+
+Invariant: a record is never skipped. A failure to read, decode or replay stops the state machine
+permanently, with the reason in `failure`. Damage to the local disk is the exception: the task waits
+while the log's owner, which has been notified, repairs it from a peer.
 """
 
 from __future__ import annotations
@@ -38,26 +39,28 @@ RecordSeen = TypeVar("RecordSeen", contravariant=True)
 
 
 REPAIR_PAUSE_MS: Final = 100.0
-"""Until damaged entries are asked for again."""
+"""How long to wait before trying again to read damaged entries."""
 
 
 class AppliedListener(Protocol[StateSeen, RecordSeen]):
-    """Hears what was applied; synchronously, in order; must not block or raise."""
+    """Receives applied records synchronously and in order. Its methods must not block or raise."""
 
     def records_applied(
         self, records: Sequence[tuple[Offset, RecordSeen]], state: StateSeen, end: Offset
     ) -> None:
-        """These committed records led to `state`; everything below `end` is applied. Also called
-        without records when only control entries came."""
+        """Handle committed records that resulted in `state`. Everything below `end` is applied.
+
+        `records` is empty if only control entries were applied.
+        """
         ...
 
     def state_replaced(self, state: StateSeen, end: Offset) -> None:
-        """The state was restored from a snapshot: any number of records may lie between."""
+        """Handle a state restored from a snapshot, which may skip any number of records."""
         ...
 
 
 class AppliedState(Generic[State, Record]):
-    """Replays a group's committed log."""
+    """Maintains a state machine's committed state by replaying its group's log."""
 
     def __init__(
         self,
@@ -78,20 +81,21 @@ class AppliedState(Generic[State, Record]):
         self._replaced = False
         self._replacements = 0
         self._needs_copy = False
-        """The snapshot is damaged: it goes on with that of a copy of the log."""
+        """Whether the snapshot is damaged, so that replay must wait for a snapshot install."""
         self._snapshot_end = Offset(0)
         self._snapshot_wanted = False
-        """The one that is kept, or the log behind it, is damaged; the state is not."""
+        """Whether to save the intact state because the stored snapshot or applied log is damaged.
+        """
         self._bytes_since_snapshot = 0
         self._records_since_snapshot = 0
         self._task: Task[None] | None = None
 
     def subscribe(self, listener: AppliedListener[State, Record]) -> None:
-        """It hears of what is applied from now on."""
+        """Register a listener, which is notified of everything that is applied from now on."""
         self._listeners.append(listener)
 
     async def start(self) -> None:
-        """Restore the newest snapshot, then follow. Raises StateMachineFailed."""
+        """Restore the newest snapshot and start replaying. Raises StateMachineFailed."""
         try:
             await self._restore()
         except Exception as error:
@@ -99,24 +103,24 @@ class AppliedState(Generic[State, Record]):
         self._task = start_background(self._run(), "replay of a state machine")
 
     async def stop(self) -> None:
-        """Stop following; the state stays as it is."""
+        """Stop replaying. The state keeps its current value."""
         if self._task is None:
             return
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
 
     def wake(self) -> None:
-        """The commit moved."""
+        """Wake the replay task, for example because the commit offset has advanced."""
         self._wake.notify()
 
     def log_replaced(self) -> None:
-        """A copy took the log's place: begin again from its snapshot."""
+        """Restart from the snapshot of a newly installed log, unless the state still matches it."""
         self._replaced = True
         self._replacements += 1
         self.wake()
 
     def save_snapshot_soon(self, through: Offset) -> bool:
-        """See SnapshotSource."""
+        """Schedule a snapshot. See `SnapshotSource.save_snapshot_soon`."""
         is_followed = self._task is not None and not self._task.done()
         if not is_followed or self._needs_copy or self.end < through:
             return False
@@ -148,15 +152,16 @@ class AppliedState(Generic[State, Record]):
         return self.failure
 
     def _is_of_the_log(self) -> bool:
-        """The log that took the place of the one before has what the state follows from: of two
-        logs that have an entry of one term ending at one place each has what the other has below.
+        """Return whether a newly installed log contains the entries that produced the current
+        state.
 
-        Going back to the copy's snapshot would show whoever looks a state of the past.
+        By log matching, it does if it has the same term at the applied position. The state is then
+        kept, because restoring the copy's snapshot would show readers an older state.
         """
         return self._replaced and self._group.log.term_at(self.end) == self._end_term
 
     async def _restore(self) -> None:
-        """Take the newest snapshot, or the initial state when the log is whole."""
+        """Load the newest snapshot, or the initial state if the log was never trimmed."""
         if self._is_of_the_log():
             self._needs_copy = self._replaced = False
             return
@@ -168,12 +173,13 @@ class AppliedState(Generic[State, Record]):
                 group = self._group
                 if not group.log.needs_install and len(group.membership.replicas()) == 1:
                     raise
-                # A copy of the log brings another. It is not waited for here: whether one comes may
-                # depend on what the node does next (one that has to register is given none before).
+                # A snapshot install will bring another snapshot. Do not wait for it here, because
+                # it may depend on what the node does next: a node that must register gets no
+                # install before it has registered.
                 self._needs_copy, self._replaced = True, False
             return
         if generation != self._replacements:
-            return  # Replaced again meanwhile: `_replaced` is set, the loop comes back.
+            return  # The log was replaced again. `_replaced` is set, so the loop retries.
         start = self._group.log.start.end
         if loaded is None:
             invariant(start == 0, "a trimmed log has no snapshot", start=start)
@@ -194,7 +200,8 @@ class AppliedState(Generic[State, Record]):
         group, generation = self._group, self._replacements
         begin, end = self.end, group.commit_end
         if begin < group.log.start.end:
-            await self._wake.wait()  # A copy took the log's place; it is told when that is durable.
+            # An install replaced the log. `log_replaced` follows once that is durable.
+            await self._wake.wait()
             return
         try:
             frames = group.log.read_nowait(begin, end, self._limits.chunk_bytes)
@@ -227,7 +234,7 @@ class AppliedState(Generic[State, Record]):
             await self._save_snapshot()
 
     async def _save_snapshot(self) -> None:
-        """Keep the state, and let the log below it go. The state does not move meanwhile."""
+        """Save a snapshot and release the log below it. No records are applied meanwhile."""
         self._bytes_since_snapshot = self._records_since_snapshot = 0
         is_wanted, self._snapshot_wanted = self._snapshot_wanted, False
         term = self._group.log.term_at(self.end)
@@ -238,5 +245,5 @@ class AppliedState(Generic[State, Record]):
         try:
             await self._group.log.save_snapshot(position, self._machine.snapshot(self.state))
         except DiskFull:
-            return  # The log stays long for now; the next one is due after as much again.
+            return  # Keep the log for now, and retry after another snapshot interval.
         self._snapshot_end = position.end

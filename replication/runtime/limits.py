@@ -1,30 +1,30 @@
-"""Bounds of the runtime."""
+"""The limits of the state machine runtime."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 ENTRY_RECORDS_MAX = 16_384
-"""Records that one entry holds at most (`EntryDraft.span`)."""
+"""The most records in one entry (`EntryDraft.span`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class RuntimeLimits:
-    """Sizes in bytes, counts in pieces; all at least 1."""
+    """The limits of one state machine's runtime. Every value must be at least 1."""
 
     queued_commands: int = 10_000
-    """Commands that wait to be decided; more are refused as Overloaded."""
+    """The most commands that may wait to be decided. Further ones raise Overloaded."""
     parked_batches: int = 1_000
-    """Batches whose commit is awaited; while there are so many, commands stay queued."""
+    """The most batches that may wait for their commit. At this limit, commands stay queued."""
     batch_commands: int = 1_000
-    """Commands decided at one go."""
+    """The most commands that are decided in one batch."""
     batch_bytes: int = 1 << 20
-    """Records of one entry; a single command may lead to more."""
+    """The size of the records at which a batch is closed. Its last command may exceed this."""
     barrier_timeout_ms: int = 30_000
-    """Longest wait for a majority to confirm an answer that rests on no entry of its own."""
+    """How long a command that appended nothing waits for a majority to confirm leadership."""
     chunk_bytes: int = 256 << 10
-    """Committed entries replayed at one go."""
+    """The most bytes of committed entries that are replayed before yielding to the event loop."""
     snapshot_bytes: int = 8 << 20
-    """Log after which a snapshot is taken."""
+    """The number of log bytes after which a snapshot is taken."""
     snapshot_records: int = 50_000
-    """Records after which a snapshot is taken."""
+    """The number of records after which a snapshot is taken."""

@@ -1,13 +1,14 @@
-"""What a replicated state machine is: two pure functions and a snapshot.
+"""The interface of a replicated state machine: two pure functions and a snapshot format.
 
-The runtime beside this module runs one on a Raft group: append, commit, reply, snapshot, trim.
-Metadata uses it now; consumer groups, transactions and every later coordinator will.
+`runtime.py` runs such a machine on a Raft group. The cluster metadata and the coordinators are
+state machines of this kind. The design follows Kafka's CoordinatorRuntime.
 
-Invariants: `decide` and `replay` are pure (no clock, no randomness, no I/O: what they need is in
-the command); `replay` is total (a record that was committed never fails to replay); a replica's
-state is the fold of `replay` over the committed records.
+Invariants:
 
-Source of the shape: Kafka's CoordinatorRuntime.
+- `decide` and `replay` are pure. They use no clock, randomness or I/O, so the command must carry
+  everything that they need.
+- `replay` is total: a committed record never fails to replay.
+- A replica's state is the fold of `replay` over the committed records.
 """
 
 from __future__ import annotations
@@ -25,47 +26,52 @@ Record = TypeVar("Record")
 
 @dataclass(frozen=True, slots=True)
 class Decision(Generic[Record]):
-    """What a command changes and what its caller is told once that is committed."""
+    """The records that a command appends, and the response to return once they commit."""
 
     records: tuple[Record, ...]
     response: object
 
 
 class StateMachine(Protocol[State, Command, Record]):
-    """A machine over an immutable (or copy-on-write) state."""
+    """A deterministic state machine over an immutable or copy-on-write state."""
 
     def initial(self) -> State:
-        """The state of an empty log."""
+        """Return the state of an empty log."""
         ...
 
     def decide(self, state: State, command: Command) -> Decision[Record]:
-        """What the command does in this state. Raises a domain error to refuse: nothing is
-        appended then. With no records only the response is given (when all it saw is
-        committed)."""
+        """Return the records and the response that the command produces in this state.
+
+        Raise a domain error to refuse the command, in which case nothing is appended. If there are
+        no records, the response is sent once the state that the decision saw is committed.
+        """
         ...
 
     def replay(self, state: State, record: Record, offset: Offset) -> State:
-        """The state after the record that was appended at `offset`."""
+        """Return the state after the record that was appended at `offset`."""
         ...
 
     def replay_all(self, state: State, records: Sequence[tuple[Offset, Record]]) -> State:
-        """The state after each of them in turn. A machine may know a shorter way to it."""
+        """Return the state after all the records, in order. Override this for speed."""
         for offset, record in records:
             state = self.replay(state, record, offset)
         return state
 
     def encode(self, record: Record) -> bytes:
-        """For the log."""
+        """Serialize a record for the log."""
         ...
 
     def decode(self, data: bytes) -> Record:
-        """From the log; an unknown newer record stops the replica with a clear error."""
+        """Parse a record from the log. An unknown, newer record must raise a clear error.
+
+        That error stops the replica.
+        """
         ...
 
     def snapshot(self, state: State) -> bytes:
-        """The whole state, deterministic."""
+        """Serialize the whole state deterministically."""
         ...
 
     def restore(self, data: bytes) -> State:
-        """From a snapshot."""
+        """Rebuild the state from a snapshot."""
         ...

@@ -1,23 +1,24 @@
-"""Runs one replicated state machine on one Raft group: append, commit, reply, snapshot, trim.
+"""Runs one replicated state machine on one Raft group.
 
     execute ─▶ queue ─▶ decide on the speculative state ─▶ one entry ─▶ commit ─▶ replay ─▶ reply
 
-On every replica `AppliedState` replays the committed log. On the leader this module decides
-commands against the speculative state: the committed one plus its own appended records. All
-commands of one loop iteration become one entry.
+On every replica, `AppliedState` replays the committed log. On the leader, this module decides
+commands against the speculative state, which is the committed state plus the records that the
+leader has appended. The commands of one event loop iteration are batched into one entry.
 
 Invariants:
-1. Speculation exists only in a term in which this node leads, an entry of the term is committed,
-   and everything below it was replayed; when the node stops leading, it is dropped, and built anew
-   from the committed state.
-2. A reply is given only when all that the decision saw is committed and replayed here; one that
-   rests on no record of its own also waits for a read barrier (Raft thesis section 6.4), so that
-   a deposed leader can not answer from the past. Refusals are replies too.
-3. A command whose entry was not appended fails with a definite error; one whose entry was appended
-   and is not known to be committed, with an indefinite one.
 
-Source of the shape: Kafka's CoordinatorRuntime. Rejected: replying when the entry is committed but
-not yet replayed (a caller could not read its own write from `state`).
+1. A speculative state exists only while this node leads, an entry of its term is committed, and
+   everything below that entry has been replayed. It is discarded when the node stops leading, and
+   is later rebuilt from the committed state.
+2. A reply is sent only when everything that the decision saw is committed and replayed here. A
+   reply that does not depend on a new entry also waits for a read barrier (Raft thesis section
+   6.4), so that a deposed leader cannot reply from stale state. This applies to refusals too.
+3. A command whose entry was not appended fails with a definite error. A command whose entry was
+   appended, but is not known to be committed, fails with an indefinite error.
+
+The design follows Kafka's CoordinatorRuntime. Replies wait for the replay, and not only for the
+commit, so that a caller can read its own write from `state`.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ Answer = TypeVar("Answer")
 
 @dataclass(slots=True)
 class _Pending(Generic[Command]):
-    """A command, and the promise of its response."""
+    """A submitted command and the future of its response."""
 
     command: Command
     answer: Future[object]
@@ -65,7 +66,7 @@ class _Pending(Generic[Command]):
 
 @dataclass(slots=True)
 class _Outcome(Generic[Command]):
-    """What a command led to, told when it is certain."""
+    """The response to a command or its refusal, which is delivered once it is certain."""
 
     pending: _Pending[Command]
     response: object
@@ -82,7 +83,7 @@ class _Outcome(Generic[Command]):
 
 @dataclass(slots=True)
 class _Batch(Generic[Command]):
-    """An appended entry and those who wait for it."""
+    """An appended entry and the outcomes of the commands that wait for it."""
 
     proposal: Proposal
     outcomes: list[_Outcome[Command]]
@@ -91,16 +92,16 @@ class _Batch(Generic[Command]):
 
 @dataclass(slots=True)
 class _Speculation(Generic[State]):
-    """The state as it will be when all that this leader appended is committed."""
+    """The state that results once everything that this leader has appended is committed."""
 
     term: Term
     state: State
     end: Offset
-    """All below it was seen by decisions on this state."""
+    """The exclusive end of the entries that this state includes."""
 
 
 class StateMachineRuntime(Generic[State, Command, Record]):
-    """One state machine on one group. All calls are made on the node's event loop."""
+    """Executes commands and reads on one state machine. Call it only on the node's event loop."""
 
     def __init__(
         self,
@@ -112,7 +113,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         limits: RuntimeLimits | None = None,
         on_failure: Callable[[StateMachineFailed], None] | None = None,
     ) -> None:
-        """`on_failure` hears, once, that the machine can not go on here."""
+        """Create the runtime. `on_failure` is called once if the machine fails on this node."""
         self._group, self._machine, self._codec, self._clock = group, machine, codec, clock
         self._limits = limits or RuntimeLimits()
         self._tell_failure = on_failure
@@ -128,11 +129,11 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._confirmations: dict[Task[None], None] = {}
         self._replacements = 0
 
-    # What others see.
+    # The public interface.
 
     @property
     def group(self) -> ReplicatedGroup:
-        """The group it runs on."""
+        """The Raft group on which the machine runs."""
         return self._group
 
     @property
@@ -151,7 +152,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         return self._applied.failure
 
     def subscribe(self, listener: AppliedListener[State, Record]) -> None:
-        """It hears of what is applied from now on."""
+        """Register a listener, which is notified of everything that is applied from now on."""
         self._applied.subscribe(listener)
 
     async def start(self) -> None:
@@ -162,7 +163,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._schedule_drain()
 
     async def stop(self) -> None:
-        """Stop following; what waits fails."""
+        """Stop replaying the log, and fail all pending commands and reads."""
         self._stopped = True
         self._speculation = None
         await self._applied.stop()
@@ -176,10 +177,11 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._wake_waiting()
 
     async def execute(self, command: Command, timeout_ms: float) -> object:
-        """Decide a command as the leader; returns the machine's response when it is certain.
+        """Execute a command on the leader, and return the machine's response once it is certain.
 
-        Raises the machine's refusal, or: NotLeader, Overloaded, DiskFull, StateMachineFailed
-        (definite), LeadershipLost, CommitTimedOut, StorageFailed (indefinite).
+        Raises the machine's own error if it refuses the command. NotLeader, Overloaded, DiskFull
+        and StateMachineFailed mean that the command had no effect. After LeadershipLost,
+        CommitTimedOut or StorageFailed, its outcome is unknown.
         """
         self._check_running()
         if self._group.role is not Role.LEADER:
@@ -201,7 +203,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             timer.cancel()
 
     def _time_out(self, pending: _Pending[Command], timeout_ms: float) -> None:
-        """One that is not decided yet will be skipped."""
+        """Fail a command that has timed out. If it is still queued, it will be skipped."""
         late = CommitTimedOut(self._group.creation.group_id, timeout_ms)
         _Outcome(pending, None, late if pending.appended else self._not_leader()).tell()
 
@@ -210,9 +212,11 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     ) -> Answer:
         """Evaluate a function on the committed state.
 
-        Linearizable: the state holds all that was committed before the call. Else any replica
-        answers from what it has replayed. Raises NotLeader (also when a majority did not confirm
-        in time), Overloaded, StateMachineFailed.
+        With `linearizable`, the state includes everything that was committed before the call.
+        Without it, any replica answers from what it has replayed so far.
+
+        Raises NotLeader (also if a majority did not confirm in time), Overloaded or
+        StateMachineFailed.
         """
         self._check_running()
         if linearizable:
@@ -277,7 +281,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             asyncio.get_running_loop().call_soon(self._drain)
 
     def _drain(self) -> None:
-        """Decide what is queued, as far as bounds allow."""
+        """Decide the queued commands, as far as the limits allow."""
         self._drain_scheduled = False
         if not self._queue:
             return
@@ -289,13 +293,13 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             return
         speculation = self._speculate()
         if speculation is None or len(self._parked) >= self._limits.parked_batches:
-            return  # Comes back when the leader is established, or something is applied.
+            return  # This runs again once the leader is established or records are applied.
         self._decide_batch(speculation)
         if self._queue:
             self._schedule_drain()
 
     def _speculate(self) -> _Speculation[State] | None:
-        """The speculative state of this term; None until invariant 1 allows one."""
+        """Return the speculative state of this term, or None until invariant 1 allows one."""
         term = self._group.term
         if self._speculation is not None and self._speculation.term == term:
             return self._speculation
@@ -303,7 +307,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             return None
         if self._established is None or self._established[0] != term:
             self._established = (term, self._group.commit_end)
-        # Above that, data entries of this term come from here alone, and there are none yet.
+        # Above that offset, only this runtime appends data entries in this term, and it has
+        # appended none yet.
         if self._applied.end < self._established[1]:
             return None
         self._speculation = _Speculation(term, self._applied.state, self._applied.end)
@@ -319,7 +324,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 break
             pending = self._queue.popleft()
             if pending.answer.done() and not pending.answer.cancelled():
-                continue  # Timed out. One whose caller was cancelled goes on.
+                continue  # It timed out. A command whose caller was cancelled still runs.
             try:
                 decision = self._machine.decide(state, pending.command)
                 encoded = [self._machine.encode(record) for record in decision.records]
@@ -365,7 +370,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         proposal.committed.add_done_callback(lambda done: self._proposal_ended(batch, done))
 
     def _proposal_ended(self, batch: _Batch[Command], done: Future[None]) -> None:
-        """The entry committed, or never will for all this replica knows."""
+        """Handle the commit of an entry, or the end of the wait for it with an unknown outcome."""
         if batch not in self._parked:
             return
         error = LeadershipLost(self._group.creation.group_id, batch.proposal.term)
@@ -382,7 +387,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._schedule_drain()
 
     def _give_up(self, batch: _Batch[Command], error: Exception) -> None:
-        """What had no record of its own certainly had no effect; the rest may have had."""
+        """Fail a batch. Commands without records get NotLeader, as they certainly had no effect."""
         for outcome in batch.outcomes:
             told = error if outcome.pending.appended else self._not_leader()
             _Outcome(outcome.pending, None, told).tell()
@@ -399,7 +404,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 self._schedule_drain()
 
     def _confirm(self, speculation: _Speculation[State], outcomes: list[_Outcome[Command]]) -> None:
-        """Answer commands that appended nothing, once what they saw is certain."""
+        """Reply to commands that appended nothing, once the state that they saw is confirmed."""
         task = start_background(
             self._confirmed(speculation.term, speculation.end, outcomes), "confirmation of commands"
         )
@@ -408,7 +413,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def _confirmation_ended(self, outcomes: list[_Outcome[Command]], task: Task[None]) -> None:
         del self._confirmations[task]
-        if task.cancelled():  # before it told anybody: the runtime stops
+        if task.cancelled():  # The runtime is stopping, and the task has not replied.
             for outcome in outcomes:
                 _Outcome(outcome.pending, None, self._not_leader()).tell()
 
@@ -420,7 +425,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 await self._group.read_barrier()
                 await self._applied_to(seen)
             self._check_running()
-            # Only in the same term is what is below `seen` what the decision saw.
+            # The entries below `seen` are those that the decision saw only if neither the term nor
+            # the log has been replaced.
             if self._group.term != term or self._replacements != replacements:
                 failure = self._not_leader()
         except TimeoutError:
@@ -436,7 +442,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     # Waiting and failing.
 
     async def _applied_to(self, end: Offset) -> None:
-        """Returns when everything below `end` is replayed, or the runtime ended."""
+        """Wait until everything below `end` is replayed, or until the runtime has stopped."""
         if self._applied.end >= end or self._ended():
             return
         waiter: Future[None] = asyncio.get_running_loop().create_future()
@@ -458,7 +464,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         return self._stopped or self._applied.failure is not None
 
     def _failed(self, failure: StateMachineFailed) -> None:
-        """The machine can not go on here."""
+        """Fail everything that is pending, because the machine cannot continue on this node."""
         self._speculation = None
         self._refuse_queue(failure)
         while self._parked:

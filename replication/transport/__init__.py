@@ -1,1 +1,1 @@
-"""What nodes say to each other: wire forms and the three streams per node pair."""
+"""The peer protocol: its wire format, and the control, append and bulk streams between nodes."""

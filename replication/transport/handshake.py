@@ -1,14 +1,20 @@
-"""The first message each way on every stream: who are you, and do we belong together?
+"""The Hello exchange with which both sides of every stream identify and check each other.
 
-A peer of another cluster, under a node id that memberships bind to another data directory (a
-blank disk under an old id), of another protocol version, or not the node that was called, is
-refused with the reason. A cluster id of 0 (a node that has not joined yet) fits every cluster.
+A peer is refused, with a reason, if any of the following applies:
 
-Each side also says what it heard last of the other one's journal. Whoever has not got that far runs
-on an old copy of its data directory, and finds out before a vote is asked of it.
+- It belongs to another cluster. The cluster id 0 (a node that has not joined yet) matches every
+  cluster.
+- Raft configurations bind its node id to another data directory (a blank disk under an old id).
+- It uses another protocol version.
+- It is not the node that was called.
 
-The caller also says whether its memberships name the node that it calls. One that does so from
-another cluster tells a node whose disk was lost that it is about to be, or is, another cluster.
+Each side also sends the last journal position that it knows of the other side. A node that has not
+reached that position is running on an old copy of its data directory, and learns so before it is
+asked for a vote.
+
+The caller also states whether its Raft configurations contain the called node. If such a caller
+belongs to another cluster, a node that lost its disk learns that it has formed a separate cluster,
+or is about to.
 """
 
 from __future__ import annotations
@@ -33,8 +39,11 @@ def hello_of(
     called_member: NodeId | None = None,
     heard: HeardJournal = NOTHING_HEARD,
 ) -> pb.Hello:
-    """How this node introduces itself; `called_member`: to this member of its groups; `heard`: of
-    the other side."""
+    """Build this node's Hello.
+
+    `called_member` is the called node, if it is a member of this node's groups. `heard` is the last
+    known journal position of the other side.
+    """
     cluster_high, cluster_low = halves(identity.cluster_id)
     directory_high, directory_low = halves(identity.directory_id)
     return pb.Hello(
@@ -52,13 +61,15 @@ def hello_of(
 
 
 def heard_in(hello: pb.Hello) -> HeardJournal:
-    """What the sender heard of the journal of the side that it speaks to."""
+    """Return the sender's last known position of the receiver's journal."""
     return HeardJournal(hello.heard_boot_id, hello.heard_lsn)
 
 
 def claim_of(hello: pb.Hello, identity: NodeIdentity) -> MembershipClaim | None:
-    """What a peer of another cluster takes this node for; None when it does not take it for a
-    member. A node of no cluster yet is of another one than every peer."""
+    """Return the claim if a peer of another cluster considers this node its member, else None.
+
+    If this node has not joined a cluster yet, every peer's cluster counts as another cluster.
+    """
     cluster_id = whole(hello.cluster_id_high, hello.cluster_id_low)
     if hello.called_member_id != identity.node_id or cluster_id in {0, identity.cluster_id}:
         return None
@@ -71,13 +82,14 @@ def refusal(
     expected_node: NodeId | None,
     known_directories: tuple[DirectoryId, ...],
 ) -> str | None:
-    """Why this node will not talk to the sender of `hello`; None when it will.
+    """Return why this node refuses the sender of `hello`, or None if it accepts the sender.
 
     Args:
-        hello: What the peer said.
-        identity: This node.
-        expected_node: The node that was called; None on the side that was called.
-        known_directories: Data directories that memberships name for the peer; empty: unknown.
+        hello: The peer's Hello.
+        identity: The identity of this node.
+        expected_node: The node that was called, or None on the called side.
+        known_directories: The data directories that Raft configurations name for the peer. It is
+            empty if none is known.
     """
     if hello.protocol_version != PROTOCOL_VERSION:
         return (

@@ -1,4 +1,4 @@
-"""Who a node is, as it introduces itself to its peers."""
+"""The identity that a node presents to its peers."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from replication.types import DirectoryId, NodeId
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """What a node says of itself in the first message of every stream.
+    """The identity that a node sends in the first message of every stream.
 
-    `cluster_id` is 128 random bits, 0 while the node has not joined a cluster; `boot_id` is 64
-    random bits, new at each start of the process.
+    `cluster_id` is 128 random bits, or 0 until the node has joined a cluster. `boot_id` is 64
+    random bits, generated at each start of the process.
     """
 
     node_id: NodeId

@@ -1,9 +1,9 @@
-"""The called side of PeerService: streams that peers opened to this node.
+"""The server side of PeerService: the streams that peers have opened to this node.
 
-A newer stream of one kind from a peer supersedes the older one, which then ends: its other end is
-gone, and answers must not go there. Answers travel on the stream of the request, gathered by an
-outbox. The append stream is read no further while the node has no room for entries: the
-transport's flow control then holds the sender back.
+A peer's new stream replaces its older stream of the same kind. The older one is closed, because its
+other end is gone and responses must not be sent there. Responses travel on the stream of their
+request, batched by an outbox. While the node has no room for entries, it stops reading the append
+stream, and the transport's flow control holds the sender back.
 """
 
 from __future__ import annotations
@@ -34,24 +34,27 @@ from replication.v1.peer_service_mapping import announcement_from_proto, heartbe
 
 _OFFERS_MAX = 200
 _OFFER_PAUSE_S = 0.005
-"""Entries that the disk has no room for are offered again for a second, then dropped: their
-leader asks again."""
+"""The pause between attempts to append entries while the disk is behind.
+
+After about a second of attempts the entries are dropped, and their leader resends them.
+"""
 
 _APPENDS_PER_TURN = 128
-"""After so many the loop does other work first: thousands may wait, and heartbeats must not."""
+"""How many appends are handled before yielding. Thousands may be queued, and heartbeats must run.
+"""
 
 _Request = TypeVar("_Request", pb.ControlRequest, pb.AppendRequest, pb.BulkRequest)
 
 
 class _Session:
-    """One stream that a peer opened; ends when `ended` is set."""
+    """One stream that a peer has opened. It ends when the future `ended` completes."""
 
     def __init__(self, outbox: Outbox) -> None:
         self.outbox = outbox
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def finish(self, failure: CallFailed | None = None) -> None:
-        """End the stream, with OK or with a failure; the first call counts."""
+        """End the stream with OK or with a failure. Only the first call has an effect."""
         if self.ended.done():
             return
         if failure is None:
@@ -61,9 +64,9 @@ class _Session:
 
 
 class InboundStreams:
-    """Serves PeerService; before `open` and after `close` it hears who calls, and refuses.
+    """Serves PeerService. Before `open` and after `close`, it reads each Hello and then refuses.
 
-    Invariant: at most one control and one append session a peer are current.
+    Invariant: each peer has at most one current control session and one current append session.
     """
 
     def __init__(
@@ -84,7 +87,7 @@ class InboundStreams:
         self._open = False
 
     def service(self) -> Service:
-        """What the node listens to for its peers."""
+        """Return the service that the node offers to its peers."""
         return Service(
             SERVICE,
             {},
@@ -97,21 +100,21 @@ class InboundStreams:
         )
 
     def control_replies(self, node_id: NodeId) -> ControlReplies | None:
-        """Where answers on the peer's control stream go; None when it has none."""
+        """Return the outbox for responses on the peer's control stream, or None if it has none."""
         current = self._control.get(node_id)
         return None if current is None else current[1]
 
     def append_replies(self, node_id: NodeId) -> AppendReplies | None:
-        """Where answers on the peer's append stream go; None when it has none."""
+        """Return the outbox for responses on the peer's append stream, or None if it has none."""
         current = self._appends.get(node_id)
         return None if current is None else current[1]
 
     def open(self) -> None:
-        """Admit those who belong here from now on."""
+        """Start accepting streams from peers that pass the handshake."""
         self._open = True
 
     def close(self) -> None:
-        """Refuse new streams and end those that stand."""
+        """Refuse new streams, and end the open control and append streams."""
         self._open = False
         closing = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
         for session, _ in [*self._control.values(), *self._appends.values()]:
@@ -185,7 +188,7 @@ class InboundStreams:
     # -- the life of a stream ----------------------------------------------------------------
 
     async def _first(self, stream: ServerStream, request: _Request) -> _Request:
-        """The first message, which carries the Hello. Raises CallFailed."""
+        """Receive the first message, which must carry the Hello. Raises CallFailed."""
         try:
             async with asyncio.timeout(self._settings.connect_timeout_ms / 1_000):
                 first = await stream.receive()
@@ -205,7 +208,7 @@ class InboundStreams:
         return parsed
 
     def _admit(self, hello: pb.Hello) -> NodeId:
-        """The node that calls. Raises CallFailed with the reason of a refusal."""
+        """Check the Hello and return the caller's node id. Raises CallFailed to refuse it."""
         claim = claim_of(hello, self._identity)
         if claim is not None:
             self._handler.membership_claimed(claim)
@@ -242,7 +245,7 @@ class InboundStreams:
         session: _Session,
         take: Callable[[bytes], Awaitable[None]],
     ) -> None:
-        """Read and answer until the peer ends, something breaks, or the session is superseded."""
+        """Read and respond until the peer ends the stream, it fails, or it is replaced."""
 
         async def read() -> None:
             try:
@@ -283,7 +286,7 @@ def _data_loss(error: Exception) -> CallFailed:
 
 
 class _BulkServer:
-    """One incoming copy."""
+    """The BulkReceiver of one incoming snapshot install."""
 
     def __init__(self, stream: ServerStream) -> None:
         self._stream = stream

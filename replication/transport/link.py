@@ -1,10 +1,13 @@
-"""This node's streams to one peer: Control and Append always, Bulk while a log is copied.
+"""The streams that this node opens to one peer: Control, Append, and Bulk during a snapshot
+install.
 
-Each stream begins with a Hello both ways. A broken stream is opened again after a pause that
-doubles up to a second; while it is broken the link swallows what is put, like a network that
-loses messages, and `appends_lost`/`appends_connected` tell the groups so. A control stream that
-gets no answer for the stall timeout takes the whole link down: a connection whose other end
-vanished would retransmit for minutes, and a healed partition would not be noticed.
+Each stream begins with a Hello in both directions. A broken stream is reopened after a backoff that
+doubles up to one second. While a stream is down, its messages are dropped as on a lossy network,
+and `appends_lost` and `appends_connected` notify the groups.
+
+If the control stream gets no response within the stall timeout, the whole link is reconnected.
+Otherwise a connection whose other end has vanished would retransmit for minutes, and the end of a
+network partition would go unnoticed.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ _Response = pb.ControlResponse | pb.AppendResponse | pb.BulkResponse
 
 
 class PeerLink:
-    """Everything this node sends to one peer.
+    """Maintains the outgoing streams to one peer, and their outboxes.
 
     Invariant: an outbox is empty while its stream is down.
     """
@@ -81,7 +84,7 @@ class PeerLink:
                 self._runners.append(task)
 
     async def stop(self) -> None:
-        """Close the streams; what waits in them ends as a call that was given up."""
+        """Close the streams. Pending sends and receives end as for a cancelled call."""
         self._stopping = True
         self.poke()
         for stream in (self._control_stream, self._append_stream):
@@ -92,12 +95,12 @@ class PeerLink:
         self._runners.clear()
 
     def poke(self) -> None:
-        """The peer is there (it called us): connect now instead of after the pause."""
+        """Reconnect now instead of after the backoff, because the peer has just called."""
         self._poked.set()
         self._poked.clear()
 
     async def open_bulk(self) -> BulkSender:
-        """A stream for one copy. Raises CallFailed."""
+        """Open a stream for one snapshot install. Raises CallFailed."""
         reached = self._reach()
         if reached is None:
             raise CallFailed(
@@ -116,8 +119,10 @@ class PeerLink:
     # -- the life of a stream ----------------------------------------------------------------
 
     def _reach(self) -> tuple[Channel, pb.Hello] | None:
-        """A channel to where the peer is known to be, and what to say first there: that it is a
-        member only where it said itself that it is."""
+        """Return a channel to the peer and the Hello to send, or None if its address is unknown.
+
+        The Hello claims the peer as a member only at an address that the peer itself registered.
+        """
         address = self._addresses.address_of(self.node_id)
         if address is None:
             return None
@@ -163,7 +168,7 @@ class PeerLink:
             pause_ms = min(2 * pause_ms, self._settings.backoff_max_ms)
 
     async def _control_session(self, channel: Channel, hello: pb.Hello) -> bool:
-        """One life of the control stream; true when it stood."""
+        """Run the control stream until it fails. Return whether the handshake succeeded."""
         stream = self._control_stream = channel.stream(f"/{SERVICE}/Control")
         greeted = False
         try:
@@ -175,7 +180,7 @@ class PeerLink:
             self._handler.peer_connected(self.node_id)
             await self._converse(stream, self.control, self._control_answers(stream))
         except (CallFailed, TimeoutError, wire.ProtocolError):
-            pass  # the pause and the next session are the answer
+            pass  # The caller reconnects after a backoff.
         finally:
             stream.cancel()
             self._control_stream = None
@@ -186,7 +191,7 @@ class PeerLink:
         return greeted
 
     async def _append_session(self, channel: Channel, hello: pb.Hello) -> bool:
-        """One life of the append stream; true when it stood."""
+        """Run the append stream until it fails. Return whether the handshake succeeded."""
         stream = self._append_stream = channel.stream(f"/{SERVICE}/Append")
         greeted = False
         try:
@@ -237,7 +242,7 @@ class PeerLink:
     async def _converse(
         self, stream: ClientStream, outbox: Outbox, answers: Awaitable[None]
     ) -> None:
-        """Send what the outbox gets and hear the answers, until either fails."""
+        """Send the outbox's messages and receive the responses, until either direction fails."""
 
         async def send_all() -> None:
             try:
@@ -248,7 +253,7 @@ class PeerLink:
                     else:
                         await stream.send(message)
             except CallFailed:
-                stream.cancel()  # ends the answers too
+                stream.cancel()  # This also ends the receiving side.
 
         sender = self._tasks.start(send_all(), f"sender to node {self.node_id}")
         try:
@@ -278,7 +283,7 @@ class PeerLink:
 
 
 class _BulkClient:
-    """One outgoing copy."""
+    """The BulkSender of one outgoing snapshot install."""
 
     def __init__(self, stream: ClientStream, channel: Channel, tasks: TaskOwner) -> None:
         self._stream = stream

@@ -1,4 +1,4 @@
-"""What nodes say to each other beyond the messages of single groups."""
+"""Heartbeats, leader announcements and snapshot install messages, and their handler."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ from replication.types import (
 
 @value_object
 class LedGroup:
-    """A group that the sender of a heartbeat leads; in a refusal `leader` is 0 and `term` the
-    refusing replica's own (0: there is no such replica)."""
+    """A group that the sender of a heartbeat leads.
+
+    In a refusal, `leader` is 0 and `term` is the refusing replica's own term, or 0 if there is no
+    such replica.
+    """
 
     group_id: GroupId
     term: Term
@@ -33,9 +36,9 @@ class LedGroup:
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """One for all groups the sender leads towards the receiver.
+    """One heartbeat for all groups that the sender leads and that have a replica on the receiver.
 
-    `groups`: the whole set, or None when only its version, hash and `changes` are sent.
+    `groups` is the whole set, or None if only its version, its hash and `changes` are sent.
     """
 
     boot_id: int
@@ -43,30 +46,33 @@ class Heartbeat:
     set_hash: int
     groups: tuple[LedGroup, ...] | None
     sent_ms: int = 0
-    """Elapsed time of the sender's machine; the answer has it, too."""
+    """The elapsed time of the sender's machine. The response echoes it."""
     durable_lsn: int = 0
-    """As far as the sender's journal is durable; 0: it does not say."""
+    """The durable position of the sender's journal, or 0 if the sender does not report it."""
     changes: tuple[LedGroup, ...] = ()
-    """Since the version that the receiver agreed to last; term 0: not led any more."""
+    """The changes since the version that the receiver last agreed to. Term 0 removes a group."""
 
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatAnswer:
-    """`agreed_set_version` 0 asks for the whole set; `refused` names the groups of the set that
-    the answering node does not follow in that term."""
+    """The response to a heartbeat.
+
+    An `agreed_set_version` of 0 asks for the whole set. `refused` lists the groups of the set that
+    the responding node does not follow in the given term.
+    """
 
     boot_id: int
     agreed_set_version: int
     refused: tuple[LedGroup, ...] = ()
     sent_ms: int = 0
-    """Of the heartbeat."""
+    """The `sent_ms` of the heartbeat."""
     wall_ms: int = 0
-    """What the answering node's own clock shows, Unix milliseconds; 0: its version does not tell."""
+    """The responder's own clock in Unix milliseconds, or 0 if its version does not report it."""
 
 
 @value_object
 class Announcement:
-    """`leader` leads the group in `term`; unpersisted news for all nodes."""
+    """A notice to all nodes that `leader` leads the group in `term`. It is not persisted."""
 
     group_id: GroupId
     term: Term
@@ -75,7 +81,7 @@ class Announcement:
 
 @dataclass(frozen=True, slots=True)
 class InstallBegin:
-    """First message of a copy; see proto/replication/v1/peer_service.proto."""
+    """The first message of a snapshot install. See proto/replication/v1/peer_service.proto."""
 
     group_id: GroupId
     sender: ReplicaId
@@ -87,14 +93,14 @@ class InstallBegin:
     membership: Membership
     log_state: bytes
     snapshot_bytes: int | None
-    """None: a plain log without a snapshot."""
+    """The size of the snapshot, or None for a log without a snapshot."""
     unconfirmed: bool = False
-    """Earlier leaders may have committed more than [start, end)."""
+    """Whether earlier leaders may have committed entries beyond [start, end)."""
 
 
 @dataclass(frozen=True, slots=True)
 class InstallChunk:
-    """A run of the copy: of the snapshot, or whole frames of the log."""
+    """One chunk of a snapshot install: either part of the snapshot or whole frames of the log."""
 
     group_id: GroupId
     to: ReplicaId
@@ -106,7 +112,7 @@ class InstallChunk:
 
 @dataclass(frozen=True, slots=True)
 class InstallProgress:
-    """The receiver's answer; `failure` is empty unless the copy was refused or broke."""
+    """The receiver's response during an install. `failure` is empty unless the install failed."""
 
     group_id: GroupId
     sender: ReplicaId
@@ -119,109 +125,116 @@ class InstallProgress:
 
 
 class BulkReceiver(Protocol):
-    """The receiver's end of one copy."""
+    """The receiver's end of the stream of one snapshot install."""
 
     async def receive(self) -> InstallBegin | InstallChunk | None:
-        """The next message; None when the sender has no more. Raises CallFailed."""
+        """Return the next message, or None if the sender has finished. Raises CallFailed."""
         ...
 
     async def send(self, progress: InstallProgress) -> None:
-        """Answer."""
+        """Send a response."""
         ...
 
 
 class BulkSender(Protocol):
-    """The sender's end of one copy."""
+    """The sender's end of the stream of one snapshot install."""
 
     async def send(self, message: InstallBegin | InstallChunk) -> None:
-        """Send; waits for flow control. Raises CallFailed."""
+        """Send a message, waiting for flow control. Raises CallFailed."""
         ...
 
     async def receive(self) -> InstallProgress | None:
-        """The next answer; None when the receiver ended. Raises CallFailed."""
+        """Return the next response, or None if the receiver ended the stream. Raises CallFailed."""
         ...
 
     def cancel(self) -> None:
-        """Give the copy up."""
+        """Cancel the install."""
         ...
 
 
 class PeerHandler(Protocol):
-    """Who hears of everything that arrives. Synchronous parts must not block."""
+    """Receives everything that arrives from peers. Its synchronous methods must not block."""
 
     def directories_of(self, node_id: NodeId) -> tuple[DirectoryId, ...]:
-        """Data directories that memberships name for the node; empty: unknown."""
+        """Return the data directories that Raft configurations name for the node, if any."""
         ...
 
     def boot_of(self, node_id: NodeId) -> int:
-        """Boot id of the process that is heard under the node's id; 0: none."""
+        """Return the boot id of the process that now uses the node's id, or 0 if none does."""
         ...
 
     def heard_of(self, node_id: NodeId) -> HeardJournal:
-        """What the node said last of its journal: it is reminded of that by each Hello."""
+        """Return the journal position that the node last reported. Each Hello repeats it."""
         ...
 
     def reminded(self, heard: HeardJournal) -> str | None:
-        """A peer says what it heard last of this node's journal: why this node must not go on, or
-        None."""
+        """Check a peer's record of this node's journal position.
+
+        Return why this node must not continue, or None if it may.
+        """
         ...
 
     def heartbeat_received(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
-        """A peer's heartbeat; the result goes back."""
+        """Handle a peer's heartbeat, and return the response."""
         ...
 
     def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
-        """The answer to one of ours."""
+        """Handle a peer's response to this node's heartbeat."""
         ...
 
     def message_received(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
-        """Anything but AppendEntries."""
+        """Handle any Raft message other than AppendEntries."""
         ...
 
     def append_received(
         self, node_id: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes
     ) -> bool:
-        """AppendEntries whose `entries` are still empty: they are in `frames`, unchecked. False:
-        the disk is behind, offer it again in a moment. Raises LogCorrupt, which ends the
-        stream."""
+        """Handle an AppendEntries whose entries are still in `frames`, not yet validated.
+
+        `message.entries` is empty. Return False if the disk is behind and the message should be
+        offered again shortly. Raises LogCorrupt, which ends the stream.
+        """
         ...
 
     async def append_room(self) -> None:
-        """Returns when the node can take more entries."""
+        """Wait until the node can accept more entries."""
         ...
 
     def announcement_received(self, announcement: Announcement) -> None:
-        """News of a leader."""
+        """Handle a leader announcement."""
         ...
 
     def peer_connected(self, node_id: NodeId) -> None:
-        """Our control stream to the peer stands."""
+        """Handle the opening of this node's control stream to the peer."""
         ...
 
     def peer_heard(self, node_id: NodeId) -> None:
-        """The peer answered something on our control stream."""
+        """Handle a response of any kind on this node's control stream to the peer."""
         ...
 
     def appends_connected(self, node_id: NodeId) -> None:
-        """Our append stream to the peer stands (again)."""
+        """Handle the opening or reopening of this node's append stream to the peer."""
         ...
 
     def appends_lost(self, node_id: NodeId) -> None:
-        """Our append stream broke: what was queued or in flight may be lost."""
+        """Handle a break of the append stream. Queued and in-flight messages may be lost."""
         ...
 
     def inbound_lost(self, node_id: NodeId) -> None:
-        """The peer's control stream to us ended: its process may have."""
+        """Handle the end of the peer's control stream to this node. Its process may have exited."""
         ...
 
     def peer_refused(self, node_id: NodeId, reason: str) -> None:
-        """The peer, or this node, refused to talk."""
+        """Handle a handshake that either side refused."""
         ...
 
     def membership_claimed(self, claim: MembershipClaim) -> None:
-        """A peer of another cluster takes this node for a member; it is refused, too."""
+        """Handle a claim by a peer of another cluster that this node is its member.
+
+        That peer is also refused.
+        """
         ...
 
     async def install_received(self, node_id: NodeId, bulk: BulkReceiver) -> None:
-        """A copy arrives."""
+        """Receive a snapshot install."""
         ...

@@ -1,8 +1,9 @@
-"""What waits to be sent on one stream, gathered into as few messages as the moment allows.
+"""The send queues of the peer streams, which batch their contents into few messages.
 
-Everything that is put during one iteration of the loop leaves in one message: the sender wakes
-an iteration after the first `put`. Each outbox is bounded: control and replies drop above their
-bound (their askers ask again) and count it; appends report `full` and let groups wait for room.
+Everything that is queued during one event loop iteration is sent together, because the sending task
+wakes one iteration after the first `put`. Every outbox is bounded. The outboxes for control
+requests and for responses drop and count messages above their limit, and the requester retries. The
+append outbox instead reports `full`, and groups wait for room.
 """
 
 from __future__ import annotations
@@ -25,32 +26,32 @@ from replication.v1.peer_service_mapping import (
 from replication.wakeup import Wakeup
 
 _MESSAGES_PER_SEND = 2_000
-"""Votes and the like in one message: keeps one below 100 KB and a few milliseconds."""
+"""The most Raft messages in one batch. This keeps a batch below 100 KB and a few milliseconds."""
 
 
 class Outbox(ABC):
-    """Base of all: what the sending task waits for."""
+    """The base class of the queues that a stream's sending task drains."""
 
     def __init__(self) -> None:
         self._filled = Wakeup()
         self.dropped = 0
-        """Messages dropped at the bound since the start."""
+        """The number of messages that were dropped because the outbox was full."""
 
     @abstractmethod
     def take(self) -> bytes | None:
-        """The next message to send; None when nothing waits."""
+        """Remove and return the next serialized message, or None if the outbox is empty."""
 
     @abstractmethod
     def clear(self) -> None:
-        """Forget what waits: the stream it was meant for is gone."""
+        """Discard all queued messages, because their stream has ended."""
 
     def wait(self) -> asyncio.Future[None]:
-        """Until something may wait; call it when `take` found nothing."""
+        """Return a future that completes when more is queued. Call it only when empty."""
         return self._filled.wait()
 
 
 class ControlOutbox(Outbox):
-    """Requests on the control stream. A newer heartbeat replaces one that waits."""
+    """Queues requests for the control stream. A newer heartbeat replaces a queued one."""
 
     def __init__(self, messages_max: int) -> None:
         super().__init__()
@@ -94,7 +95,7 @@ class ControlOutbox(Outbox):
 
 
 class ControlReplies(Outbox):
-    """Answers on a peer's control stream."""
+    """Queues responses for a peer's control stream."""
 
     def __init__(self, messages_max: int) -> None:
         super().__init__()
@@ -130,10 +131,10 @@ class ControlReplies(Outbox):
 
 
 class AppendOutbox(Outbox):
-    """Entries for one peer.
+    """Queues AppendEntries for one peer.
 
-    Invariant: `queued_bytes` counts the frames that wait; above the bound `full` is true, and
-    whoever registered with `when_room` is called, oldest first, as it sinks below.
+    Invariant: `queued_bytes` is the size of the queued frames, and `full` is true at or above the
+    limit. When the size falls below the limit, the callbacks of `when_room` run, oldest first.
     """
 
     def __init__(self, queue_bytes_max: int, message_bytes_max: int) -> None:
@@ -146,11 +147,11 @@ class AppendOutbox(Outbox):
 
     @property
     def full(self) -> bool:
-        """No room for more entries."""
+        """Whether the queue has reached its limit."""
         return self.queued_bytes >= self._queue_bytes_max
 
     def when_room(self, resume: Callable[[], None]) -> None:
-        """Call `resume` once when there is room. At most one a group and peer waits."""
+        """Call `resume` once when there is room. At most one callback waits per group and peer."""
         self._waiting.append(resume)
 
     def put(self, group_id: GroupId, message: AppendEntries, frames: bytes) -> None:
@@ -181,7 +182,7 @@ class AppendOutbox(Outbox):
 
 
 class AppendReplies(Outbox):
-    """Answers on a peer's append stream."""
+    """Queues responses for a peer's append stream."""
 
     def __init__(self, messages_max: int) -> None:
         super().__init__()

@@ -1,7 +1,7 @@
-"""All peers of a node: a link to each that the address book knows, and the streams from them.
+"""A node's connections to its peers: a link to each node in the address book, and incoming streams.
 
-Requests leave on this node's streams; answers go back on the stream the request came by. What
-can not be sent now is lost, as on any network: Raft asks again.
+Requests are sent on this node's own streams. A response is sent on the stream that carried its
+request. A message that cannot be sent now is dropped, as on any network, and Raft retries.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ from replication.types import GroupId, NodeId
 
 
 class Peers:
-    """Sends to peers by node id.
+    """Sends messages to peers by node id.
 
-    `handler` hears of all that arrives; `on_failure` of a programmer's error in a task.
+    `handler` receives everything that arrives. `on_failure` is called for a programming error in a
+    task.
     """
 
     def __init__(
@@ -65,11 +66,11 @@ class Peers:
         self._running = False
 
     def services(self) -> Sequence[Service]:
-        """What the node must listen to for its peers."""
+        """Return the services that the node must offer to its peers."""
         return (self._inbound.service(),)
 
     def start(self) -> None:
-        """Connect to every known node, and keep to the address book from then on."""
+        """Accept incoming streams and connect to every node in the address book."""
         self._running = True
         self._inbound.open()
         self.refresh()
@@ -107,16 +108,16 @@ class Peers:
         await self._tasks.stop()
 
     def connected(self) -> Sequence[NodeId]:
-        """Peers whose control stream stands, in the order they became known."""
+        """Return the peers whose control stream is up, in the order in which they became known."""
         return [node_id for node_id, link in self._links.items() if link.control_up]
 
     def is_connected(self, node_id: NodeId) -> bool:
-        """The control stream to the peer stands."""
+        """Return whether the control stream to the peer is up."""
         link = self._links.get(node_id)
         return link is not None and link.control_up
 
     def queues(self) -> dict[NodeId, tuple[bool, int]]:
-        """By peer: whether its control stream stands, and bytes of entries that wait for it."""
+        """Return, per peer, whether its control stream is up and its queued entry bytes."""
         return {
             node_id: (link.control_up, link.appends.queued_bytes)
             for node_id, link in self._links.items()
@@ -132,7 +133,7 @@ class Peers:
     # -- sending -----------------------------------------------------------------------------
 
     def send(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
-        """Send a message of a group; AppendEntries here are without entries."""
+        """Send a Raft message. An AppendEntries must have no entries (see `send_entries`)."""
         match message:
             case VoteRequest() | TimeoutNow() | LeadershipProbe():
                 link = self._links.get(node_id)
@@ -156,40 +157,40 @@ class Peers:
     def send_entries(
         self, node_id: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes
     ) -> None:
-        """Send entries; swallowed while the append stream is down."""
+        """Send an AppendEntries with its frames, or drop it if the append stream is down."""
         link = self._links.get(node_id)
         if link is not None and link.appends_up:
             link.appends.put(group_id, message, frames)
 
     def appends_up(self, node_id: NodeId) -> bool:
-        """The append stream to the peer stands."""
+        """Return whether the append stream to the peer is up."""
         link = self._links.get(node_id)
         return link is not None and link.appends_up
 
     def has_room(self, node_id: NodeId) -> bool:
-        """The peer's append queue is below its bound (a stream that is down swallows)."""
+        """Return whether the peer's append queue is below its limit, or its stream is down."""
         link = self._links.get(node_id)
         return link is None or not link.appends_up or not link.appends.full
 
     def when_room(self, node_id: NodeId, resume: Callable[[], None]) -> None:
-        """Call `resume` once there is room; it is forgotten when the stream breaks."""
+        """Call `resume` once there is room. The callback is discarded if the stream breaks."""
         self._links[node_id].appends.when_room(resume)
 
     def send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
-        """Put a heartbeat before everything else that waits."""
+        """Queue a heartbeat ahead of all other control messages."""
         link = self._links.get(node_id)
         if link is not None and link.control_up:
             link.control.put_heartbeat(heartbeat)
 
     def announce(self, announcements: Sequence[Announcement], to: NodeId | None = None) -> None:
-        """Tell all connected peers, or one of them, who leads."""
+        """Send leader announcements to all connected peers, or only to the peer `to`."""
         for node_id, link in self._links.items():
             if link.control_up and to in {None, node_id}:
                 for announcement in announcements:
                     link.control.announce(announcement)
 
     async def open_bulk(self, node_id: NodeId) -> BulkSender:
-        """A stream for one copy. Raises CallFailed or TimeoutError."""
+        """Open a stream for one snapshot install. Raises CallFailed or TimeoutError."""
         link = self._links.get(node_id)
         if link is None:
             raise CallFailed(StatusCode.UNAVAILABLE, f"node {node_id} is not known")

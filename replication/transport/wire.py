@@ -1,9 +1,8 @@
-"""What nodes say as bytes: the messages of proto/replication/v1/peer_service.proto.
+"""Serializes and parses the messages of proto/replication/v1/peer_service.proto.
 
-Their fields are converted by `peer_service_mapping`; a message of a group gets the group here. An
-AppendRequest is written by hand around its entries, so that a megabyte of frames is copied once.
-
-A malformed message raises ProtocolError: the stream that carried it ends.
+`peer_service_mapping` converts the fields, and this module adds the group id to each Raft message.
+An AppendRequest is encoded by hand around its entries, so that a megabyte of frames is copied only
+once. A malformed message raises ProtocolError, which ends the stream that carried it.
 """
 
 from __future__ import annotations
@@ -39,11 +38,11 @@ _APPENDS_TAG = b"\x12"  # field 2 of AppendRequest, length-delimited
 
 
 class ProtocolError(ReplicationError):
-    """A peer sent bytes that are no message of this protocol."""
+    """A peer sent bytes that are not a valid message of this protocol."""
 
 
 def parse(message: T, data: bytes) -> T:
-    """Fill a fresh `message` from the wire. Raises ProtocolError."""
+    """Parse `data` into the empty `message`, and return it. Raises ProtocolError."""
     try:
         message.ParseFromString(data)
     except DecodeError as error:
@@ -65,7 +64,7 @@ def add_control(request: pb.ControlRequest, group_id: GroupId, message: ControlM
 
 
 def read_control(request: pb.ControlRequest) -> list[tuple[GroupId, Message]]:
-    """Group messages of a control request."""
+    """Return the Raft messages in a control request, each with its group id."""
     return [
         *((GroupId(m.group_id), mapping.vote_request_from_proto(m)) for m in request.vote_requests),
         *((GroupId(m.group_id), mapping.timeout_now_from_proto(m)) for m in request.timeout_nows),
@@ -74,7 +73,7 @@ def read_control(request: pb.ControlRequest) -> list[tuple[GroupId, Message]]:
 
 
 def add_control_reply(reply: pb.ControlResponse, group_id: GroupId, message: ControlReply) -> None:
-    """Put an answer into a control response."""
+    """Add a message to a control response."""
     match message:
         case VoteResponse():
             mapping.vote_response_to_proto(message, reply.vote_responses.add()).group_id = group_id
@@ -85,7 +84,7 @@ def add_control_reply(reply: pb.ControlResponse, group_id: GroupId, message: Con
 
 
 def read_control_reply(reply: pb.ControlResponse) -> list[tuple[GroupId, Message]]:
-    """Group messages of a control response."""
+    """Return the Raft messages in a control response, each with its group id."""
     return [
         *((GroupId(m.group_id), mapping.vote_response_from_proto(m)) for m in reply.vote_responses),
         *((GroupId(m.group_id), mapping.leadership_echo_from_proto(m)) for m in reply.echoes),
@@ -93,7 +92,7 @@ def read_control_reply(reply: pb.ControlResponse) -> list[tuple[GroupId, Message
 
 
 def append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]]) -> bytes:
-    """A serialized AppendRequest; frames are copied once, into the result."""
+    """Serialize an AppendRequest. The frames are copied only once, into the result."""
     parts: list[bytes] = []
     for group_id, message, frames in appends:
         wire = mapping.append_entries_to_proto(message)
@@ -118,24 +117,24 @@ def _varint(value: int) -> bytes:
 
 
 def read_append(wire: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
-    """Group, message without entries, and the unchecked frames."""
+    """Return the group id, the message without its entries, and the unvalidated frames."""
     return GroupId(wire.group_id), mapping.append_entries_from_proto(wire), wire.entries
 
 
 def add_append_reply(
     reply: pb.AppendResponse, group_id: GroupId, message: AppendEntriesResponse
 ) -> None:
-    """Put an answer into an append response."""
+    """Add a message to an append response."""
     mapping.append_entries_response_to_proto(message, reply.responses.add()).group_id = group_id
 
 
 def read_append_reply(wire: pb.AppendEntriesResponse) -> tuple[GroupId, AppendEntriesResponse]:
-    """Group and answer."""
+    """Return the group id and the message of one append response."""
     return GroupId(wire.group_id), mapping.append_entries_response_from_proto(wire)
 
 
 def bulk_request(message: InstallBegin | InstallChunk) -> bytes:
-    """A serialized BulkRequest."""
+    """Serialize a message as a BulkRequest."""
     request = pb.BulkRequest()
     match message:
         case InstallBegin():
@@ -148,7 +147,7 @@ def bulk_request(message: InstallBegin | InstallChunk) -> bytes:
 
 
 def read_bulk_request(data: bytes) -> InstallBegin | InstallChunk:
-    """A begin or a chunk."""
+    """Parse a BulkRequest. Raises ProtocolError."""
     request = parse(pb.BulkRequest(), data)
     if request.HasField("begin"):
         return mapping.install_begin_from_proto(request.begin)
@@ -158,12 +157,12 @@ def read_bulk_request(data: bytes) -> InstallBegin | InstallChunk:
 
 
 def bulk_response(progress: InstallProgress) -> bytes:
-    """A serialized BulkResponse."""
+    """Serialize the receiver's progress as a BulkResponse."""
     response = pb.BulkResponse()
     mapping.install_progress_to_proto(progress, response.progress)
     return response.SerializeToString()
 
 
 def read_bulk_response(data: bytes) -> InstallProgress:
-    """The receiver's answer."""
+    """Parse a BulkResponse. Raises ProtocolError."""
     return mapping.install_progress_from_proto(parse(pb.BulkResponse(), data).progress)

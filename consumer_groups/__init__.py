@@ -1,137 +1,153 @@
-"""Consumer groups: the coordinator and its assignors, as pure state machines.
+"""The group coordinator and its assignors, written as pure state machines.
 
-A consumer group shares the partitions of its topics among its members and remembers how far they
-have read. One `CoordinatorMachine` serves one partition of `__consumer_offsets`, that is many
-groups; a runtime runs it on that partition's leader. This package decides and remembers. It has no
-clock, no randomness and no I/O: times, identities, topics and the news that somebody is silent come
-in as commands, and what must be told to whom goes out in responses.
+A consumer group divides the partitions of its topics among its members, and stores how far they
+have read. In this package, "group" always means a consumer group. One `CoordinatorMachine` serves
+one partition of `__consumer_offsets`, which holds many groups. A runtime, called "the caller" here,
+runs it on that partition's leader.
 
-Where to look: `types` the words; `commands`, `records`, `responses` what goes in, what is kept,
-what goes out; `errors`, `limits`; `coordinator.machine` the table of transitions; `coordinator`
-the rest of it; `assignors` who shall own what; `patterns` topics by pattern; `deadlines` timers for the
-caller.
+This package makes decisions and keeps state, but has no clock, randomness or I/O. Times, ids,
+topics and expired timers arrive in commands. Responses say what the caller must send to each
+member.
 
-## The protocol (after KIP-848)
-
-The coordinator assigns; members only follow. Three kinds of epoch are on one scale, per group:
-
-| epoch | moves when |
+| module | responsibility |
 |---|---|
-| group epoch | a member joins, returns, leaves, is expired or subscribes to something else; topics change; committed offsets are reset |
-| target epoch | with it: each new group epoch has its target assignment at once, in the same decision |
-| member epoch | the member reaches the target as far as it can: it is granted partitions, or has given up all it was asked to |
+| `types` | ids, epochs and other basic types |
+| `commands`, `records`, `responses` | the input, the stored log and the output |
+| `errors`, `limits` | refusals and limits |
+| `coordinator` | the state machine; start with the table in `coordinator.machine` |
+| `assignors` | computing the target assignment |
+| `patterns` | subscriptions by regular expression |
+| `deadlines` | the timers that the caller keeps |
 
-A member whose partitions a new target leaves alone is not told, and keeps its epoch: with 100
-members, a newcomer costs messages to those who give up something. (KIP-848 moves every member to
-every epoch.)
+## The protocol (based on KIP-848)
+The coordinator computes the assignment, and members only follow it. Each group has three kinds of
+epoch, which share one scale:
 
-A change goes like this. The group epoch moves and a target is made. Whoever owns what it shall not
-own any more is asked to give it up (`revoking`), keeps its epoch, and is given nothing until it has
-acknowledged. Whoever shall own what is free gets it at once, at the target epoch. What is not free
-is granted in the very decision that frees it: the owner acknowledged, left, was expired, or was
-fenced. Everybody goes on reading what it keeps. Phases of a member (derived, never stored):
+| epoch | advances when |
+|---|---|
+| group epoch | a member joins, returns, leaves, expires or changes its subscription; topics change; committed offsets are reset |
+| target epoch | the group epoch does, because the same decision computes the new target assignment |
+| member epoch | the member gets as close to its target as it can: it is granted partitions, or has released all that were revoked |
+
+If a new target does not change a member's partitions, the member is not notified and keeps its
+epoch. When a member joins a group of 100, only those that must release a partition get a message.
+(KIP-848 moves every member to every epoch.)
+
+A rebalance begins when the group epoch advances and a new target is computed. A member that owns
+partitions outside its target is asked to release them (`revoking`). It keeps its epoch, and is
+granted nothing until it has acknowledged. A free partition is granted immediately, at the target
+epoch. Any other partition is granted in the same decision that frees it, which happens when its
+owner acknowledges, leaves, expires or is fenced. Throughout, members continue to read the
+partitions that they keep.
+
+A member's phase is derived from the state and is never stored:
 
 | from | to | when |
 |---|---|---|
 | - | STABLE, WAITING | it joins |
-| STABLE, WAITING | REVOKING | a new target takes something from it |
-| REVOKING | STABLE, WAITING | it acknowledged the last revocation, or lost the partitions to a fence |
-| WAITING | STABLE | the last partition it waited for became free |
-| STABLE | WAITING | a new target gives it what others still own |
-| any | gone | it leaves, or is expired: session, rebalance timeout, no progress |
+| STABLE, WAITING | REVOKING | a new target takes a partition from it |
+| REVOKING | STABLE, WAITING | it acknowledged the last revocation, or the partitions were fenced |
+| WAITING | STABLE | the last partition that it waited for became free |
+| STABLE | WAITING | a new target gives it partitions that others still own |
+| any | removed | it leaves, or expires (session timeout, rebalance timeout, no progress) |
 
-A revocation is not taken back: if a newer target returns the partition to its owner, the owner
-acknowledges first and is granted it anew. So a member never has to guess which of two messages
-that crossed was meant.
+A revocation is never cancelled. If a newer target returns the partition to its owner, the owner
+acknowledges first and then gets a new grant. A member therefore never has to guess which of two
+crossing messages applies.
 
 ## Why ownership intervals are disjoint by epoch
+Suppose that a member has owned partition p since a grant at epoch g, and that its member epoch is e
+>= g. Everything that it does with p, it does under an epoch in [g, e].
 
-Let a member own partition p since its grant at epoch g, and let its member epoch be e >= g; what it
-does with p, it does under an epoch in [g, e].
+1. While it owns p, e is at most the epoch of the last target in the unbroken run of targets that
+   gave p to it. This is because e advances only when the member has nothing to release, or has just
+   released it. It then advances to the newest target, which must contain p, or p would have to be
+   released.
+2. The next owner's grant has the epoch of a target that gives p to that owner, which is a later
+   target. If p returns to the same member, it was released or fenced in between. After an
+   acknowledgement the target is a later one, and fencing creates a new epoch.
+3. The next interval therefore begins above e. No two intervals of p share an epoch, however
+   messages are delayed and however many processes believe that they own p.
 
-1. While it owns p, e is at most the epoch of the last target that gave p to it without a break. For
-   e only moves when the member has nothing to give up (or has just given it up), and then it moves
-   to the newest target, of which p is part, or p would have to be given up.
-2. The next owner's grant is at the epoch of a target that gives p to the next owner, which is later
-   than that. Where p returns to the same member, it was given up or fenced in between: after an
-   acknowledgement the target is later, and a fence makes a new epoch.
-3. So the next interval begins above e. No two intervals of p share an epoch, whatever the delays,
-   and however many processes believe that they own it.
+An offset commit names its member and an epoch. It is accepted only if the member owns the partition
+(assigned or revoking) through a grant whose epoch is not above the named one. A commit from a
+former owner, or one that was sent before a reset, is therefore refused. An acknowledgement is
+accepted only at exactly the member's epoch. A partition is granted to a member at most once per
+epoch, so an old acknowledgement cannot release a newer grant.
 
-A commit names its member and epoch, and counts only when the member owns the partition (to read or
-still to give up) since an epoch not above the named one. Hence a commit of a former owner, and one
-that was sent before a reset, is refused. An acknowledgement counts only at exactly the member's
-epoch: within one epoch a partition is granted to a member at most once, so an old one can not free
-what was granted since.
+Epochs outlive their group. A recreated group begins above the epochs of all groups that this
+coordinator has deleted.
 
-Group epochs survive their group: a group that is made again begins above all that any deleted group
-of this coordinator had.
+## What is stored
+The log and its snapshot contain:
 
-## What is remembered
+- each group, its epochs, and the partition serial at its creation;
+- the members, with their ids, subscriptions, assignors, timeouts and client details;
+- the topics that the subscriptions resolve to, and the metadata version used to resolve them;
+- the target assignment;
+- the owner of each partition with the epoch of its grant, and the pending revocations;
+- the committed offsets;
+- the causes of the last 16 rebalances.
 
-In the log and its snapshot: groups, when they began among the partitions, and their epochs; members
-(identity, instance, subscription, assignor, timeouts, client); the topics that subscriptions come
-to, with the version of the metadata they were looked up in; target; ownership with the epoch of
-each grant, and what is being revoked; committed offsets; the newest 16 causes of rebalances.
-Records are facts, replay computes nothing that an assignor decides.
+Records state results, so replay never runs an assignor.
 
-Not in the log: when a member was last heard of, which streams are open, how long a member has made
-no progress, how long a partition has had no owner. That is the caller's, and `deadlines` keeps it;
-a new leader knows none of it and grants everybody a full session. Heartbeats are a query and write
-nothing.
+The log does not contain the time of a member's last heartbeat, the open streams, how long a member
+has made no progress, or how long a partition has had no owner. The caller keeps those in memory,
+with the help of `deadlines`. A new leader knows none of them, and gives every member a full session
+timeout. A heartbeat is a query and writes nothing.
 
 ## What the caller must do
-
-1. Run commands through the log in order, append the records of one decision as one entry, and tell
-   nobody anything before it is committed. Answer queries only while it provably leads.
-2. Push `Changed.pushes` at once, in the order of decisions, and end the streams of
-   `Changed.removed`. A push is the whole assignment, so a lost one is repaired by the next, or by
-   `queries.assignment` when a heartbeat shows that the member has not seen it.
-3. Keep three timers for a member: its session, its open revocation (rebalance timeout), and, where
-   asked for, its progress; when one runs out, send ExpireMember. `deadlines.Deadlines` does this
-   for whoever tells it the time.
-4. On a change of topics, and once when it begins to lead, send TopicsChanged to
-   `queries.groups_to_refresh`. A refusal for too many topics or partitions leaves the group with
-   the topics it had, and is an alarm. Send ExpireOffsets to empty groups now and then.
+1. Run commands through the log in order. Append the records of one decision as one entry, and
+   reveal nothing about a decision before it is committed. Answer queries only while its leadership
+   is confirmed.
+2. Push `Changed.pushes` immediately, in the order of the decisions, and end the streams of
+   `Changed.removed`. A push contains the whole assignment. A lost push is therefore repaired by the
+   next one, or by `queries.assignment` when a heartbeat shows that the member has missed it.
+3. Keep three timers per member: its session, its unacknowledged revocation (the rebalance timeout)
+   and, if configured, its progress. Send ExpireMember when one expires. `deadlines.Deadlines`
+   implements these timers, given the current time.
+4. When topics change, and once on becoming the leader, send TopicsChanged for each of
+   `queries.groups_to_refresh`. If that is refused for too many topics or partitions, the group
+   keeps its previous topics, and the caller raises an alarm. Periodically send ExpireOffsets for
+   empty groups.
 
 ## What a member must do
-
-1. Begin to read a partition only when it is assigned: at its `commit`; without one at the start of
-   its log when the grant says so (`from_start`), else by its own policy.
-2. When one is revoking: stop reading, commit, acknowledge with its member epoch.
-   A commit names the epoch that the member had when it took the offsets, not when it sends them.
-3. What is neither assigned nor revoking any more, or assigned under another grant epoch, was lost:
-   drop it without a commit.
-4. On UNKNOWN_MEMBER drop everything, and join with a new member id and epoch 0. On a broken stream
-   join again with the same id and the epoch it has.
-5. Stop handing out records when its session is not confirmed within the session timeout, counted on
-   its own clock from when it sent the last heartbeat that was answered.
+1. Read a partition only once it is assigned, starting at its `commit`. Without a committed offset,
+   start at the beginning of the log if the grant says so (`from_start`), and otherwise follow the
+   member's own reset policy.
+2. For a partition in `revoking`: stop reading, commit, and acknowledge with the member epoch. A
+   commit names the epoch that the member had when it collected the offsets, not the epoch when it
+   sends them.
+3. Treat a partition as lost if it is no longer assigned or revoking, or if it is assigned under a
+   different grant epoch. Drop it without committing.
+4. On UNKNOWN_MEMBER, drop all partitions and join with a new member id and epoch 0. If the stream
+   breaks, join again with the same id and the current epoch.
+5. Stop delivering records if the session is not confirmed within the session timeout. Measure that
+   on the member's own clock, from when it sent the last heartbeat that was answered.
 
 ## Members that poll
-
-Kafka's consumers have no stream, and do not keep the duties above in this form. `coordinator.polling`
-keeps them for such a member, heartbeat by heartbeat. Each of its steps uses up a group epoch, with
-the same target.
+Kafka's consumers have no stream, and do not fulfil the duties above in this form.
+`coordinator.polling` fulfils them on behalf of such a member, one heartbeat at a time. Each of its
+steps advances the group epoch without changing the target.
 
 ## Static members
-
-A member with an instance id that goes without leaving keeps its partitions until its session
-expires. When it is back it has a new member id: it takes its predecessor's target and place, at a
-new epoch, in one decision in which nobody else is asked to move. While the predecessor is connected
-the newcomer is refused (INSTANCE_ID_IN_USE).
+A member with an instance id that stops without leaving keeps its partitions until its session
+expires. When it returns, it has a new member id. It takes over its predecessor's target and its
+position in the join order, at a new epoch, in one decision that moves no other member's partitions.
+While the predecessor is still connected, the new member is refused (INSTANCE_ID_IN_USE).
 
 ## Classic groups
+Members that use Kafka's classic protocol assign partitions themselves (see `coordinator.classic`).
+They use the same groups, committed offsets and timers as other members. A group never has classic
+and other members at the same time.
 
-Members of Kafka's classic protocol assign partitions themselves: see `coordinator.classic`. They share
-groups, committed offsets and timers with the rest. A group has classic members or others, never both.
+## Transactions (planned)
+Offsets that belong to a transaction will be pending. One record will name the producer id, epoch
+and offsets, and be fenced by member epoch like a commit. Another will end the transaction, which
+commits or discards them. A group will keep them next to `commits`. A query must report that an
+offset is pending, and deletion and expiry must wait for it. The records and the snapshot reserve
+fields for this.
 
-## Transactions
-
-Offsets that belong to a transaction are to be pending: records that name producer id, epoch and
-offsets, fenced by member epoch as a commit is, and a record that ends them, upon which they become
-commits or vanish. A group will hold them beside `commits`; a query for them must say that one
-is pending, deletion and expiry must wait. Fields are kept for this in the records and the snapshot.
-
-Sources: KIP-848 (the protocol), KIP-211 (expiry of offsets), KIP-345 (static members), KIP-1251
-(commits judged by the epoch of each partition's grant).
+Sources: KIP-848 (the protocol), KIP-211 (offset expiry), KIP-345 (static members), KIP-1251
+(validating commits against the epoch of each partition's grant).
 """

@@ -1,8 +1,8 @@
-"""What is wanted of a coordinator. Times and random identities are values in the command; what
-`decide` may not find out by itself (is a member connected? what topics are there?) is told by the
-caller.
+"""The commands that a group coordinator accepts.
 
-`now_ms` is the leader's wall clock, Unix milliseconds.
+`decide` is pure, so each command carries the time, any random ids, and the facts that only the
+caller knows, such as which topics exist and whether a member is connected. `now_ms` is the leader's
+wall clock in Unix milliseconds.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from consumer_groups.types import (
 
 
 class OffsetToCommit(NamedTuple):
-    """An offset to be committed; the fields are those of Commit."""
+    """An offset to commit for one partition. `Commit` describes the fields."""
 
     partition: TopicPartition
     offset: CommittedOffset
@@ -36,22 +36,24 @@ class OffsetToCommit(NamedTuple):
 
 
 class ExpiryCause(Enum):
-    """Why a member is to be removed against its will."""
+    """The reason why the coordinator evicts a member."""
 
     SESSION = "session"
-    """Nothing was heard of it within its session timeout."""
+    """The member sent no heartbeat within its session timeout."""
     REBALANCE = "rebalance"
-    """It did not acknowledge a revocation within its rebalance timeout."""
+    """The member did not acknowledge a revocation within its rebalance timeout."""
     NO_PROGRESS = "no progress"
-    """It is alive and handles nothing; only where the operator asked for it."""
+    """The member is alive but processes no records. This applies only if the operator enabled it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """A member joins, comes back after a broken stream, or changes its subscription.
+    """A member joins, reconnects after a broken stream, or changes its subscription.
 
-    `member_epoch` 0: it holds nothing. Otherwise it is the epoch it has seen, and it goes on with
-    what it holds; such a member must be known. Sent twice it is answered twice and done once.
+    A `member_epoch` of 0 means that the member holds no partitions. Any other value is the last
+    epoch that it saw. It then keeps its partitions, and the group must already know it. The command
+    is idempotent.
     """
 
     group: GroupName
@@ -60,51 +62,57 @@ class Join:
     now_ms: int
     member_epoch: Epoch = NO_EPOCH
     holder_connected: bool = False
-    """The member that holds `member.instance_id` has a stream to this coordinator."""
+    """Whether the current holder of `member.instance_id` has a stream to this coordinator."""
     polls: bool = False
-    """It is part of a Poll: the subscription may be empty, and its topics need not exist."""
+    """Whether this is part of a Poll, whose subscription may be empty or name unknown topics."""
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
 class Poll:
-    """The heartbeat of a member without a stream. It joins, subscribes and acknowledges by it."""
+    """The heartbeat of a member without a stream, with which it also joins, subscribes and
+    acknowledges.
+    """
 
     group: GroupName
     member: MemberInfo
     subscription: Subscription
-    """See Poller."""
+    """The subscription as the member sent it. See `Poller.subscription`."""
     catalog: TopicCatalog
     now_ms: int
     member_epoch: Epoch = NO_EPOCH
-    """0: it holds nothing."""
+    """The last epoch that the member saw, or 0 if it holds no partitions."""
     owned: frozenset[TopicPartition] | None = None
-    """None: as it said before."""
+    """The partitions that the member reports, or None if they are unchanged since its last report.
+    """
     completed_at: Epoch = NO_EPOCH
-    """The member's epoch when the caller filled in what the heartbeat left out; 0: nothing was."""
+    """The member's epoch when the caller filled in the fields that the heartbeat omitted.
+
+    It is 0 if no field was omitted.
+    """
     away: bool = False
-    """See Poller; with epoch 0."""
+    """Whether a static member is stopping and will return. `member_epoch` is then 0."""
     holder_connected: bool = False
-    """See Join."""
+    """See `Join.holder_connected`."""
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
 class AcknowledgeRevocation:
-    """The member has stopped reading `revoked` and committed what it wanted to."""
+    """The member has stopped reading `revoked`, and has made its final commits for them."""
 
     group: GroupName
     member_id: MemberId
     member_epoch: Epoch
-    """As told with the revocation."""
+    """The member epoch that came with the revocation."""
     revoked: tuple[TopicPartition, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """The member goes for good, now. A static member that will be back just goes instead."""
+    """A member leaves permanently. A static member that will return disconnects without this."""
 
     group: GroupName
     member_id: MemberId
@@ -113,24 +121,27 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class ExpireMember:
-    """The caller's timer for a member ran out.
+    """One of the caller's timers for a member has expired.
 
-    Nothing happens when the timer is out of date: for REBALANCE, when the member no longer has a
-    revocation to acknowledge at `member_epoch`; otherwise, when it joined after that epoch.
+    A stale timer has no effect. A REBALANCE timer is stale if the member no longer has a revocation
+    to acknowledge at `member_epoch`. Any other timer is stale if the member joined after that
+    epoch.
     """
 
     group: GroupName
     member_id: MemberId
     member_epoch: Epoch
-    """Of the member when the timer was started."""
+    """The member's epoch when the timer was started."""
     cause: ExpiryCause
     now_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class TopicsChanged:
-    """Topics were created, deleted, or got partitions. One command a group:
-    `queries.groups_to_refresh` says which."""
+    """Topics were created or deleted, or gained partitions.
+
+    The caller sends one command for each group that `queries.groups_to_refresh` returns.
+    """
 
     group: GroupName
     catalog: TopicCatalog
@@ -139,7 +150,7 @@ class TopicsChanged:
 
 @dataclass(frozen=True, slots=True)
 class CommitOffsets:
-    """A member commits: all of it, or nothing."""
+    """A member commits offsets. Either all of them are committed or none is."""
 
     group: GroupName
     member_id: MemberId
@@ -150,8 +161,10 @@ class CommitOffsets:
 
 @dataclass(frozen=True, slots=True)
 class StoreOffsets:
-    """Somebody commits who is no member: who assigns partitions by hand, or an operator. Only
-    while the group has no members. Makes the group when it is not there."""
+    """A non-member commits offsets: an operator, or a consumer that assigns partitions manually.
+
+    This is allowed only while the group has no members. It creates the group if necessary.
+    """
 
     group: GroupName
     offsets: tuple[OffsetToCommit, ...]
@@ -163,8 +176,11 @@ class StoreOffsets:
 
 @dataclass(frozen=True, slots=True)
 class ResetOffsets:
-    """Committed offsets shall be these, whether anybody reads or not. The caller has made offsets of what
-    the operator said (earliest, a time, a shift)."""
+    """Set committed offsets, even while members are reading the partitions.
+
+    The caller has already converted the operator's request (earliest, a time or a shift) to
+    offsets.
+    """
 
     group: GroupName
     offsets: tuple[OffsetToCommit, ...]
@@ -174,7 +190,7 @@ class ResetOffsets:
 
 @dataclass(frozen=True, slots=True)
 class DeleteOffsets:
-    """Committed offsets shall be deleted. Refused for topics that members subscribe to."""
+    """Delete committed offsets. This is refused for topics that members subscribe to."""
 
     group: GroupName
     partitions: tuple[TopicPartition, ...]
@@ -182,8 +198,12 @@ class DeleteOffsets:
 
 @dataclass(frozen=True, slots=True)
 class ExpireOffsets:
-    """Delete what a group has committed that has been without members, and these without a change, for
-    `retention_ms`. A group of which nothing remains goes too. A live group is left alone."""
+    """Delete the offsets of an empty group that have outlived their retention.
+
+    An offset expires when the group has had no members, and the offset has not been committed, for
+    `retention_ms`. A group with no offsets left is deleted too. A group with members is not
+    affected.
+    """
 
     group: GroupName
     retention_ms: int
@@ -192,46 +212,47 @@ class ExpireOffsets:
 
 @dataclass(frozen=True, slots=True)
 class DeleteGroup:
-    """A group without members shall be deleted, with its committed offsets."""
+    """Delete a group that has no members, together with its committed offsets."""
 
     group: GroupName
 
 
 @dataclass(frozen=True, slots=True)
 class ClassicJoin:
-    """A member of a classic group is ready for the next generation, or has missed that it began."""
+    """Kafka's JoinGroup: a classic member is ready for the next generation, or missed its start."""
 
     group: GroupName
     member: MemberInfo
     protocol_type: str
     protocols: tuple[str, ...]
-    """The preferred one first."""
+    """The protocols that the member supports, in order of preference."""
     metadata: tuple[bytes, ...]
-    """For each of them."""
+    """The member's metadata for each of `protocols`."""
     catalog: TopicCatalog
     now_ms: int
     is_new: bool
-    """Its member id was never used; else the group must know it."""
+    """Whether the member id has never been used. Otherwise the group must know the member."""
     reason: str = ""
-    """For people."""
+    """The member's reason for joining, for display only."""
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClassicSync:
-    """Only the leader's assignments count, once in a generation."""
+    """Kafka's SyncGroup. Only the group leader's assignments are used, once per generation."""
 
     caller: ClassicCaller
     assignments: tuple[ClassicAssignment, ...]
     protocol_type: str = ""
     protocol: str = ""
-    """Both as the member understood them; empty: not told."""
+    """This and `protocol_type` are the values that the member believes, or empty if it sent none.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class ClassicLeave:
-    """An operator may name a static member by its instance id alone."""
+    """Kafka's LeaveGroup. An operator may identify a static member by its instance id alone."""
 
     caller: ClassicCaller
     now_ms: int
@@ -239,7 +260,7 @@ class ClassicLeave:
 
 @dataclass(frozen=True, slots=True)
 class ClassicCommit:
-    """A member of the newest generation commits, for any partitions."""
+    """A classic member of the current generation commits offsets, for any partitions."""
 
     caller: ClassicCaller
     offsets: tuple[OffsetToCommit, ...]

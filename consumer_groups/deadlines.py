@@ -1,22 +1,22 @@
-"""Whose timers run out: the memory of a leading coordinator that is in no log.
+"""The timers that a leading coordinator keeps in memory. They are not stored in the log.
 
-The caller makes one when it begins to lead, which gives everybody a full session, and throws it
-away when it no longer leads. It tells it the time (any monotonic clock, milliseconds), who was
-heard of, and each group as it changed; it is told which members to expire, and what is worth an
-alarm. There is no clock here, and nothing runs by itself.
+The caller creates a `Deadlines` when it becomes the leader, which gives every member a full
+session, and discards it when it stops leading. It passes in the time (milliseconds of any monotonic
+clock), each heartbeat, and each changed group. In return it learns which members to expire and what
+deserves an alarm. This module has no clock and runs nothing on its own.
 
-| timer | starts | ends in |
+| timer | starts | results in |
 |---|---|---|
-| session | when the member was last heard of | ExpireMember, SESSION |
-| revocation, one a partition | when the member was asked to give it up | ExpireMember, REBALANCE |
-| awaited, in a classic group | when it had to join, or to assign | ExpireMember, REBALANCE |
-| progress, only where the operator wants it | when the member last handled anything | ExpireMember, NO_PROGRESS |
-| partition without an owner | when it was first seen so | an alarm |
+| session | at the member's last heartbeat | ExpireMember, SESSION |
+| revocation, per partition | when the member was asked to release it | ExpireMember, REBALANCE |
+| awaited, in a classic group | when the member had to join or to assign | ExpireMember, REBALANCE |
+| progress, if the operator enabled it | when the member last processed a record | ExpireMember, NO_PROGRESS |
+| partition without an owner | when it was first seen without one | an alarm |
 
-A heartbeat costs one dictionary look-up: deadlines lie in a heap, and one that comes up is first
-compared with when its member was last heard of.
+A heartbeat costs one dictionary lookup. The deadlines are in a heap, and a deadline is compared
+with the member's last heartbeat only when it becomes due.
 
-Invariant: the heap holds at most two entries for each member, and HEAP_SLACK more.
+Invariant: the heap holds at most two entries per member, plus HEAP_SLACK.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from consumer_groups.types import (
 )
 
 RETRY_MS: Final = 1_000.0
-"""A member that should be expired and is still there is named again after so long."""
+"""How long to wait before reporting an expired member again, if it is still in the group."""
 HEAP_SLACK: Final = 64
 
 Key = tuple[GroupName, MemberId]
@@ -46,22 +46,22 @@ Key = tuple[GroupName, MemberId]
 
 @dataclass(slots=True)
 class _Watched:
-    """A member's timers; all times on the caller's monotonic clock."""
+    """The timers of one member. All times are on the caller's monotonic clock."""
 
     member: Member
     heard_ms: float
     progressed_ms: float
     asked_ms: dict[TopicPartition, float]
-    """Since when it is asked to give these up."""
+    """When the member was asked to release each partition that is being revoked."""
     awaited_ms: float
-    """Since when its classic group awaits it, if it does."""
+    """When its classic group began to wait for the member, if it is waiting."""
     named_ms: float = float("-inf")
-    """When it was last said to be due."""
+    """When `Deadlines.due` last reported the member as expired."""
     scheduled_ms: float = float("inf")
-    """Its valid entry in the heap."""
+    """The time of the member's valid heap entry."""
 
     def due(self, no_progress_ms: float | None) -> tuple[float, ExpiryCause]:
-        """Its first deadline, and which one that is."""
+        """Return the member's earliest deadline and its cause."""
         info = self.member.info
         first = (self.heard_ms + info.session_timeout_ms, ExpiryCause.SESSION)
         if self.asked_ms or self.member.awaited:
@@ -75,7 +75,7 @@ class _Watched:
 
 @dataclass(slots=True)
 class _WatchedGroup:
-    """What of a group the timers depend on, and who in it is watched."""
+    """The parts of a group that the timers depend on, as they were last seen."""
 
     members: Mapping[MemberId, Member] = field(default_factory=dict)
     owners: Mapping[TopicPartition, MemberId] = field(default_factory=dict)
@@ -84,18 +84,18 @@ class _WatchedGroup:
 
 
 class Deadlines:
-    """Timers of all members of one coordinator."""
+    """Tracks the timers of all members of one coordinator."""
 
     def __init__(
         self, state: CoordinatorState, now_ms: float, no_progress_ms: float | None = None
     ) -> None:
-        """Everybody has a full session from `now_ms`.
+        """Give every member a full session, starting at `now_ms`.
 
         Args:
-            state: committed, as of the first commit of the term.
-            now_ms: monotonic.
-            no_progress_ms: expire members that own partitions and handle nothing for so long;
-                None: never.
+            state: The committed state as of the first commit of the leader's term.
+            now_ms: The current monotonic time.
+            no_progress_ms: How long a member may own partitions without processing a record before
+                it expires, or None for no limit.
         """
         self._no_progress_ms = no_progress_ms
         self._members: dict[Key, _Watched] = {}
@@ -105,19 +105,22 @@ class Deadlines:
             self.follow(name, group, now_ms)
 
     def heard(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
-        """The member gave a sign of life; of one that is not known, nothing follows."""
+        """Renew a member's session. An unknown member is ignored."""
         watched = self._members.get((name, member_id))
         if watched is not None:
             watched.heard_ms = now_ms
 
     def progressed(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
-        """The member handled records, or there were none to handle."""
+        """Record that the member processed records, or that it had none to process."""
         watched = self._members.get((name, member_id))
         if watched is not None:
             watched.progressed_ms = now_ms
 
     def follow(self, name: GroupName, group: Group | None, now_ms: float) -> bool:
-        """The group is this now; None: it was deleted. False: its members are what they were."""
+        """Update the timers to the group's new state, which is None if it was deleted.
+
+        Return False if its members are unchanged.
+        """
         before = self._groups.get(name)
         if group is None:
             for member_id in before.members if before is not None else ():
@@ -136,7 +139,7 @@ class Deadlines:
         return members_changed
 
     def due(self, now_ms: float, wall_ms: int) -> list[ExpireMember]:
-        """Members to expire now. One that is still there is named again after RETRY_MS."""
+        """Return the commands for the members to expire now. Each is repeated after RETRY_MS."""
         found = []
         while self._heap and self._heap[0][0] <= now_ms:
             at_ms, key = heapq.heappop(self._heap)
@@ -153,12 +156,14 @@ class Deadlines:
         return found
 
     def next_ms(self) -> float | None:
-        """When to ask `due` again; it may come to nothing then. None: nobody is watched."""
+        """Return when to call `due` next, or None if there is no timer. Nothing may be due then."""
         return self._heap[0][0] if self._heap else None
 
     def stalled(self, now_ms: float, bound_ms: float) -> list[tuple[GroupName, MemberId, float]]:
-        """Members that own partitions and have handled nothing for at least `bound_ms`, with how
-        long."""
+        """Return the members that own partitions but have made no progress for at least `bound_ms`.
+
+        Each item is (group, member id, milliseconds without progress).
+        """
         return [
             (*key, now_ms - watched.progressed_ms)
             for key, watched in self._members.items()
@@ -168,8 +173,10 @@ class Deadlines:
     def vitals(
         self, name: GroupName, member_id: MemberId, now_ms: float
     ) -> tuple[float, float] | None:
-        """Milliseconds since the member was last heard of, and since it last handled anything (0
-        while it owns nothing to handle). None: it is not known."""
+        """Return the milliseconds since the member's last heartbeat and since its last progress.
+
+        The second value is 0 while it owns no partitions. Return None for an unknown member.
+        """
         watched = self._members.get((name, member_id))
         if watched is None:
             return None
@@ -177,7 +184,7 @@ class Deadlines:
         return now_ms - watched.heard_ms, idle_ms
 
     def unowned_of(self, name: GroupName, now_ms: float) -> dict[TopicPartition, float]:
-        """Subscribed partitions of the group that nobody owns, with how long, milliseconds."""
+        """Return how long each unowned partition of the group has had no owner, in ms."""
         group = self._groups.get(name)
         since = group.unowned_ms if group is not None else {}
         return {partition: now_ms - since_ms for partition, since_ms in since.items()}
@@ -185,7 +192,10 @@ class Deadlines:
     def unowned(
         self, now_ms: float, bound_ms: float
     ) -> list[tuple[GroupName, TopicPartition, float]]:
-        """Subscribed partitions that nobody has owned for at least `bound_ms`, with how long."""
+        """Return the subscribed partitions that have had no owner for at least `bound_ms`.
+
+        Each item is (group, partition, milliseconds without an owner).
+        """
         return [
             (name, partition, now_ms - since_ms)
             for name, group in self._groups.items()
@@ -212,14 +222,14 @@ class Deadlines:
                     watched.progressed_ms = now_ms
                 if not watched.member.awaited or watched.member.epoch != member.epoch:
                     watched.awaited_ms = now_ms
-                # At another epoch it has given up all it was asked for before.
+                # A new epoch means that the member has completed all earlier revocations.
                 known = watched.asked_ms if watched.member.epoch == member.epoch else {}
                 watched.asked_ms = {p: known.get(p, now_ms) for p in member.revoking}
                 watched.member = member
             self._schedule(key, watched)
 
     def _schedule(self, key: Key, watched: _Watched) -> None:
-        """Have an entry at the member's deadline, unless an earlier one is there."""
+        """Push the member's deadline onto the heap, unless it already has an earlier entry."""
         due_ms, _ = watched.due(self._no_progress_ms)
         if due_ms >= watched.scheduled_ms:
             return

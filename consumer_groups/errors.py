@@ -1,7 +1,7 @@
-"""What a group coordinator refuses, and why: one exception, a closed set of reasons.
+"""The error with which a group coordinator refuses a command, and its fixed set of reasons.
 
-A reason is a stable name that clients may test for. The message names the offending value and
-what is allowed. A refusal changes nothing.
+A reason is a stable name that clients may test for. The message names the offending value and what
+is allowed. A refused command changes nothing.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from consumer_groups.types import TopicPartition
 
 
 class Reason(Enum):
-    """Stable reasons; the value says whether the same request may succeed later."""
+    """The stable reasons for a refusal. Each value says whether a retry may succeed."""
 
     INVALID_GROUP_NAME = ("INVALID_GROUP_NAME", False)
     INVALID_REQUEST = ("INVALID_REQUEST", False)
@@ -22,12 +22,13 @@ class Reason(Enum):
     UNKNOWN_ASSIGNOR = ("UNKNOWN_ASSIGNOR", False)
     UNKNOWN_GROUP = ("UNKNOWN_GROUP", False)
     UNKNOWN_MEMBER = ("UNKNOWN_MEMBER", False)
-    """It left, was expired or was replaced: drop all partitions, join with a new member id."""
+    """The member left, expired or was replaced. It must drop all partitions and join with a new id.
+    """
     UNKNOWN_TOPIC = ("UNKNOWN_TOPIC", True)
-    """The topic was deleted, or is so new that the coordinator has not heard of it."""
+    """The topic was deleted, or is so new that the coordinator does not know it yet."""
     UNKNOWN_PARTITION = ("UNKNOWN_PARTITION", True)
     STALE_MEMBER_EPOCH = ("STALE_MEMBER_EPOCH", False)
-    """Fenced: the member does not own the partition at the epoch it claims."""
+    """The member is fenced: it does not own the partition at the epoch that it claims."""
     STALE_CATALOG = ("STALE_CATALOG", True)
     """This coordinator's view of the topics is older than the group's."""
     INSTANCE_ID_IN_USE = ("INSTANCE_ID_IN_USE", True)
@@ -48,15 +49,15 @@ class Reason(Enum):
 
     @property
     def retriable(self) -> bool:
-        """The same request may succeed later."""
+        """Whether the same request may succeed later."""
         return self.value[1]
 
 
 class GroupError(Exception):
-    """A refusal.
+    """The coordinator refused a command.
 
-    `values` are the offending value and the range by name; `partitions` are those that the refusal
-    is about, where it is about some only.
+    `values` holds the offending value and the allowed range, by name. `partitions` lists the
+    affected partitions if the refusal concerns only some.
     """
 
     def __init__(
@@ -73,7 +74,7 @@ class GroupError(Exception):
 
     @property
     def retriable(self) -> bool:
-        """The same request may succeed later."""
+        """Whether the same request may succeed later."""
         return self.reason.retriable
 
     def __str__(self) -> str:
@@ -81,7 +82,9 @@ class GroupError(Exception):
 
 
 class InvariantViolation(AssertionError):
-    """A programmer's error: something that can not be true is. Survives `python -O`."""
+    """A programming error broke an invariant. Unlike `assert`, the check also runs under `python
+    -O`.
+    """
 
 
 def invariant(condition: object, message: str, **values: object) -> None:

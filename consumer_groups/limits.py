@@ -1,52 +1,52 @@
-"""Bounds of consumer groups. Whoever comes to one gets an error that names it."""
+"""The limits of consumer groups. A request that exceeds one gets an error that names it."""
 
 from __future__ import annotations
 
 from typing import Final
 
 GROUPS_MAX: Final = 10_000
-"""Of one coordinator, that is of one partition of `__consumer_offsets`."""
+"""The most groups per coordinator, that is, per partition of `__consumer_offsets`."""
 COMMITS_MAX: Final = 500_000
-"""Committed offsets of all groups of one coordinator."""
+"""The most committed offsets of all groups of one coordinator."""
 MEMBERS_PER_GROUP_MAX: Final = 1_000
 PROTOCOLS_PER_MEMBER_MAX: Final = 16
 CLASSIC_BYTES_PER_GROUP_MAX: Final = 8 << 20
-"""Metadata and assignments of a classic group's members."""
+"""The most bytes of member metadata and assignments in one classic group."""
 CLASSIC_BYTES_MAX: Final = 32 << 20
-"""The same, of all groups of one coordinator."""
+"""The most bytes of member metadata and assignments in all classic groups of one coordinator."""
 TOPICS_PER_SUBSCRIPTION_MAX: Final = 1_000
 TOPICS_PER_GROUP_MAX: Final = 5_000
 PATTERNS_PER_GROUP_MAX: Final = 16
-"""Different ones, of all members."""
+"""The most distinct patterns among the members of a group."""
 PARTITIONS_PER_GROUP_MAX: Final = 20_000
-"""Of all topics that the members subscribe to."""
+"""The most partitions in all topics that the members of a group subscribe to."""
 PARTITIONS_PER_REQUEST_MAX: Final = 20_000
-"""That one commit, reset or deletion may name."""
+"""The most partitions in one commit, reset or deletion."""
 METADATA_BYTES_MAX: Final = 4_096
-"""UTF-8, beside one committed offset."""
+"""The most bytes of UTF-8 metadata that are stored with one committed offset."""
 METADATA_BYTES_PER_REQUEST_MAX: Final = 262_144
-"""Of all offsets of one commit."""
+"""The most bytes of metadata for all offsets of one commit."""
 POSITION_MAX: Final = 2**63 - 1
 NAME_CHARACTERS_MAX: Final = 249
-"""Of groups and instance ids."""
+"""The maximum length of a group name or an instance id."""
 MEMBER_ID_CHARACTERS_MAX: Final = 64
 CLIENT_CHARACTERS_MAX: Final = 255
-"""Of client id and host."""
+"""The maximum length of a client id or a client host."""
 SESSION_TIMEOUT_MS_MIN: Final = 1_000
 SESSION_TIMEOUT_MS_MAX: Final = 1_800_000
 REBALANCE_TIMEOUT_MS_MIN: Final = 1_000
 REBALANCE_TIMEOUT_MS_MAX: Final = 3_600_000
 RECENT_REBALANCES_MAX: Final = 16
-"""Reasons that a group remembers, the newest ones."""
+"""The number of recent rebalances whose causes a group keeps."""
 DETAIL_CHARACTERS_MAX: Final = 200
-"""Of the text beside a rebalance's cause."""
+"""The maximum length of the text that is stored with a rebalance's cause."""
 PATTERN_CHARACTERS_MAX: Final = 256
 PATTERN_NESTING_MAX: Final = 32
-"""Brackets within brackets."""
+"""The maximum depth of nested parentheses in a pattern."""
 PATTERN_STATES_MAX: Final = 2_000
-"""States of its automaton, repetitions written out."""
+"""The most states in a pattern's automaton, after repetitions are expanded."""
 PATTERN_CACHE_MAX: Final = 1_000
-"""Sets of states that a matcher remembers."""
+"""The most sets of states that a matcher caches."""
 OFFSET_RETENTION_MS: Final = 7 * 24 * 3_600 * 1_000
 """Default time that the committed offsets of an empty group are kept."""
 
@@ -55,7 +55,8 @@ def room(limit: int, used: int, held: int) -> int:
     """Return how much more of a coordinator's limit a user may take, who holds `held` of `used`.
 
     Users who hold little may use a reserve above the limit. This is the rule of the node's other
-    shared limits (docs/explanation/sharing.md). It is repeated here because this package imports no other.
+    shared limits (docs/explanation/sharing.md). It is repeated here because this package imports
+    no other.
     """
     return max(0, limit - used, (limit + limit // 4 - used - held) // 2)
 

@@ -1,7 +1,7 @@
-"""What came to be: the records of a partition of `__consumer_offsets`.
+"""The records that a coordinator stores in its partition of `__consumer_offsets`.
 
-Records are facts. Whoever is given what is decided once and written down; replay does not compute
-assignments, so another version's assignor can not make replicas differ.
+Records state results. An assignment is computed once and stored, and replay never recomputes it.
+Replicas therefore stay identical even if their versions have different assignors.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from consumer_groups.types import (
 
 
 class Cause(Enum):
-    """Why a group's epoch moved. The numbers are the wire's."""
+    """The reason why a group's epoch advanced. The values are those of the protobuf enum."""
 
     MEMBER_JOINED = 1
     MEMBER_RETURNED = 2
-    """A static member under a new member id."""
+    """A static member returned under a new member id."""
     SUBSCRIPTION_CHANGED = 3
     MEMBER_LEFT = 4
     SESSION_EXPIRED = 5
@@ -42,7 +42,7 @@ class Cause(Enum):
 
 
 class Forgotten(Enum):
-    """Why committed offsets were deleted. The numbers are the wire's."""
+    """The reason why committed offsets were deleted. The values are those of the protobuf enum."""
 
     DELETED = 1
     EXPIRED = 2
@@ -51,34 +51,34 @@ class Forgotten(Enum):
 
 @dataclass(frozen=True, slots=True)
 class GroupCreated:
-    """A group exists from now on; its epoch begins above all that groups before it had."""
+    """A group was created. Its epochs continue above those of all deleted groups."""
 
     group: GroupName
     epoch: Epoch
     at_ms: int
     younger_from: PartitionSerial = NO_SERIAL
-    """See Group. Of a group that is there, and does not know it, the record says only this."""
+    """See `Group.younger_from`. For an existing group, the record only sets this field if it is 0.
+    """
     creator: str = ""
-    """This is the user who created the group; see `Group.creator`."""
+    """The user who created the group. See `Group.creator`."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberJoined:
-    """A member is there, or what it says of itself changed. It owns nothing yet, or what it
-    owned."""
+    """A new member joined with no partitions, or an existing member changed its details."""
 
     group: GroupName
     member: MemberInfo
     joined_epoch: Epoch
-    """Its place in the order of members; one that `replaces` another has that one's."""
+    """The member's position in the join order. A member that `replaces` another inherits it."""
     joined_at_ms: int
     replaces: MemberId = NOBODY
-    """This member is gone, what it owned is free, and its target is the new member's."""
+    """The predecessor to remove. Its partitions become free, and the new member gets its target."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberPolled:
-    """A member that polls has come so far. Its epoch is now the group's, and the target's."""
+    """The state of a polling member changed. Its epoch becomes the group and target epoch."""
 
     group: GroupName
     member_id: MemberId
@@ -87,7 +87,7 @@ class MemberPolled:
 
 @dataclass(frozen=True, slots=True)
 class MemberRemoved:
-    """A member is gone; what it owned is free."""
+    """A member was removed, and its partitions are free."""
 
     group: GroupName
     member_id: MemberId
@@ -96,21 +96,21 @@ class MemberRemoved:
 
 @dataclass(frozen=True, slots=True)
 class EpochBumped:
-    """The group's epoch is this, for this cause."""
+    """The group epoch advanced to `epoch`, for the given cause."""
 
     group: GroupName
     epoch: Epoch
     cause: Cause
     at_ms: int
     member_id: MemberId = NOBODY
-    """Whom it is about; empty: nobody."""
+    """The member that caused the change, or empty."""
     detail: str = ""
-    """For people."""
+    """A description, for display only."""
 
 
 @dataclass(frozen=True, slots=True)
 class PatternMatches:
-    """Topics that a pattern matches now."""
+    """The topics that a pattern currently matches."""
 
     pattern: str
     topic_ids: tuple[TopicId, ...]
@@ -118,28 +118,28 @@ class PatternMatches:
 
 @dataclass(frozen=True, slots=True)
 class TopicsResolved:
-    """The topics that the members' subscriptions come to, as of a version of the catalog."""
+    """The members' subscriptions resolved to these topics, in one version of the catalog."""
 
     group: GroupName
     catalog_version: int
     topics: tuple[TopicView, ...]
-    """By id, ascending."""
+    """The topics, sorted by id."""
     patterns: tuple[PatternMatches, ...]
-    """By pattern, ascending."""
+    """The matches of each pattern, sorted by pattern."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberTarget:
-    """What a member shall own."""
+    """The target assignment of one member."""
 
     member_id: MemberId
     partitions: tuple[TopicPartition, ...]
-    """Ascending."""
+    """The partitions that the member should own, sorted."""
 
 
 @dataclass(frozen=True, slots=True)
 class TargetAssigned:
-    """Who shall own what, at the group's epoch; members that are not named keep their target."""
+    """A target assignment was set at the group epoch. Members not listed keep their target."""
 
     group: GroupName
     epoch: Epoch
@@ -149,21 +149,21 @@ class TargetAssigned:
 
 @dataclass(frozen=True, slots=True)
 class MemberReconciled:
-    """What of a member's ownership changed."""
+    """A change to the partitions that one member owns."""
 
     member_id: MemberId
     epoch: Epoch
-    """The member's, and that of its new grants."""
+    """The member's epoch after the change, which is also the epoch of its new grants."""
     granted: tuple[TopicPartition, ...] = ()
     revoking: tuple[TopicPartition, ...] = ()
-    """It is asked to give them up, and owns them until it has."""
+    """The partitions that the member is asked to release. It owns them until it has done so."""
     released: tuple[TopicPartition, ...] = ()
-    """It has given them up."""
+    """The partitions that the member has released."""
 
 
 @dataclass(frozen=True, slots=True)
 class MembersReconciled:
-    """Members came closer to their targets."""
+    """One or more members moved towards their targets."""
 
     group: GroupName
     changes: tuple[MemberReconciled, ...]
@@ -171,7 +171,7 @@ class MembersReconciled:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsFenced:
-    """Nobody owns these any more, whoever did; commits from before are refused."""
+    """These partitions were taken from their owners. Commits under the old grants are refused."""
 
     group: GroupName
     partitions: tuple[TopicPartition, ...]
@@ -179,19 +179,20 @@ class PartitionsFenced:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsCommitted:
-    """Committed offsets."""
+    """Offsets were committed."""
 
     group: GroupName
     at_ms: int
     offsets: tuple[OffsetToCommit, ...]
-    """By partition, ascending, each once."""
+    """The offsets, sorted by partition, with each partition at most once."""
     catalog_version: int = 0
-    """Of the catalog that these topics were looked up in; 0: the group's own."""
+    """The catalog version in which these topics were looked up, or 0 for the group's own version.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class OffsetsForgotten:
-    """Nothing is committed of these partitions any more."""
+    """The committed offsets of these partitions were deleted."""
 
     group: GroupName
     partitions: tuple[TopicPartition, ...]
@@ -207,7 +208,7 @@ class GroupDeleted:
 
 @dataclass(frozen=True, slots=True)
 class RebalanceBegan:
-    """The group is classic, has no leader, and awaits all its members."""
+    """A rebalance began. The group is now classic, has no leader, and awaits all members."""
 
     group: GroupName
     protocol_type: str
@@ -215,7 +216,7 @@ class RebalanceBegan:
 
 @dataclass(frozen=True, slots=True)
 class ProtocolsOffered:
-    """A classic member has joined with these, and is not awaited any more."""
+    """A classic member joined with these protocols, and is no longer awaited."""
 
     group: GroupName
     member_id: MemberId
@@ -225,7 +226,7 @@ class ProtocolsOffered:
 
 @dataclass(frozen=True, slots=True)
 class GenerationBegan:
-    """All members of a classic group have its epoch, and their leader is awaited."""
+    """A classic generation began. All members get the group epoch, and the leader is awaited."""
 
     group: GroupName
     protocol: str
@@ -234,7 +235,7 @@ class GenerationBegan:
 
 @dataclass(frozen=True, slots=True)
 class AssignmentsSent:
-    """By the leader of a classic group; members that are not named have nothing."""
+    """The leader of a classic group sent the assignments. Members not listed get nothing."""
 
     group: GroupName
     assignments: tuple[ClassicAssignment, ...]

@@ -1,4 +1,4 @@
-"""What commands are answered with: what the caller tells its client, and pushes to others at once."""
+"""The responses to commands: what the caller returns to its client, and pushes to other members."""
 
 from __future__ import annotations
 
@@ -21,91 +21,103 @@ class Grant(NamedTuple):
 
     partition: TopicPartition
     epoch: Epoch
-    """Of the grant. A partition that a member holds under another epoch was lost and given anew:
-    it drops its own and begins at `commit`."""
+    """The epoch of the grant.
+
+    If the member holds the partition under another epoch, the partition was lost and granted again.
+    The member must then drop its state and restart at `commit`.
+    """
     commit: Commit | None
-    """The offset committed last; None: none yet."""
+    """The last committed offset, or None if there is none."""
     from_start: bool = False
-    """None was committed, and the partition is younger than the group: all of it is to be read."""
+    """Whether the member must read the partition from its start.
+
+    This is so if it was reset to its start, or if it has no committed offset and was created after
+    the group.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class MemberAssignment:
-    """All that a member owns now. What it holds beyond this was lost: it drops it at once, without
-    a commit."""
+    """A member's complete current assignment.
+
+    Any other partition that the member holds is lost. It must drop that partition immediately,
+    without committing.
+    """
 
     group: GroupName
     member_id: MemberId
     member_epoch: Epoch
     group_epoch: Epoch
     assigned: tuple[Grant, ...]
-    """To read. Ascending."""
+    """The partitions to read, sorted."""
     revoking: tuple[TopicPartition, ...]
-    """To give up: stop, commit, acknowledge. Ascending."""
+    """The partitions to release, sorted. The member stops reading, commits and acknowledges."""
 
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """What a change of membership, topics or committed offsets means for others."""
+    """The notifications that a change of members, topics or committed offsets requires."""
 
     group: GroupName
     group_epoch: Epoch
     pushes: tuple[MemberAssignment, ...] = ()
-    """Assignments that changed, by member id."""
+    """The assignments that changed, sorted by member id."""
     removed: tuple[MemberId, ...] = ()
-    """Members that are gone: their streams end with UNKNOWN_MEMBER."""
+    """The members that were removed. Their streams end with UNKNOWN_MEMBER."""
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """Answer to Join."""
+    """The response to Join."""
 
     assignment: MemberAssignment
     changed: Changed
-    """`pushes` are for others only."""
+    """The notifications for the other members."""
     resumed: bool
-    """The member was there before."""
+    """Whether the member was already in the group."""
     replaced: MemberId = NOBODY
-    """Whom a static member took over from."""
+    """The predecessor that a static member replaced, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class Polled:
-    """Answer to Poll."""
+    """The response to Poll."""
 
     member_epoch: Epoch
     assigned: tuple[TopicPartition, ...]
-    """Ascending."""
+    """The partitions to send to the member as its assignment, sorted."""
     settled: bool
-    """It has taken its target, and nothing else."""
+    """Whether the member has taken its whole target and holds nothing else."""
     member_count: int
-    """Of the group."""
+    """The number of members in the group."""
 
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """Answer to AcknowledgeRevocation."""
+    """The response to AcknowledgeRevocation."""
 
     assignment: MemberAssignment
-    """What the member owns now."""
+    """The member's assignment after the acknowledgement."""
     changed: Changed
-    """`pushes` are for others only."""
+    """The notifications for the other members."""
 
 
 @dataclass(frozen=True, slots=True)
 class Expired:
-    """Answer to ExpireMember."""
+    """The response to ExpireMember."""
 
     expired: bool
-    """False: the timer was out of date, or the member is gone."""
+    """Whether the member was removed. It is False if the timer was stale or the member unknown."""
     changed: Changed
     member_epoch: Epoch = NO_EPOCH
-    """Of the member that stays; 0: it is gone."""
+    """The member's epoch if it stays in the group, and otherwise 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class OffsetsStored:
-    """Answer to CommitOffsets and StoreOffsets: they are committed."""
+    """The response to CommitOffsets, StoreOffsets and ClassicCommit, once the offsets are
+    committed.
+    """
 
     group: GroupName
     count: int
@@ -113,11 +125,11 @@ class OffsetsStored:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsRemoved:
-    """Answer to DeleteOffsets, ExpireOffsets and DeleteGroup."""
+    """The response to DeleteOffsets, ExpireOffsets and DeleteGroup."""
 
     group: GroupName
     count: int
-    """Committed offsets that were deleted."""
+    """The number of committed offsets that were deleted."""
     group_deleted: bool = False
 
 

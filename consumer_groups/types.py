@@ -1,7 +1,7 @@
-"""The vocabulary of consumer groups: identities, epochs, partitions, what is known of topics.
+"""The basic types of consumer groups: ids, epochs, partitions and the catalog of topics.
 
-The package knows neither the log nor the cluster: topics come in as values (`TopicCatalog`), times
-as Unix milliseconds, offsets as plain numbers in somebody else's log.
+This package knows neither the log nor the cluster. It receives topics as values (`TopicCatalog`),
+times as Unix milliseconds, and offsets as plain numbers.
 """
 
 from __future__ import annotations
@@ -13,29 +13,34 @@ from typing import Final, NamedTuple, NewType
 
 GroupName = NewType("GroupName", str)
 MemberId = NewType("MemberId", str)
-"""Drawn at random by whoever joins; one for each life of a consumer."""
+"""A random id that the joining side generates. Each incarnation of a consumer has a new one."""
 InstanceId = NewType("InstanceId", str)
-"""Given by the operator to a static member; survives its restarts. Empty: a dynamic member."""
+"""The id that an operator gives a static member, kept across restarts. Empty for a dynamic member.
+"""
 TopicId = NewType("TopicId", int)
-"""Never reused: a topic that was deleted and created again is another one."""
+"""The id of a topic. It is never reused, so a deleted and recreated topic has a new id."""
 PartitionNumber = NewType("PartitionNumber", int)
 PartitionSerial = NewType("PartitionSerial", int)
-"""Counts all partitions that the cluster ever made, from 1: of two the younger one has the higher
-serial, whatever clocks say."""
+"""The position of a partition in the cluster's order of creation, from 1.
+
+A newer partition always has a higher serial, regardless of clocks.
+"""
 Epoch = NewType("Epoch", int)
-"""Counts the changes of a group, from 1. Group, target and member epochs are on one scale;
-0 is before everything."""
+"""A counter of a group's changes, from 1. The value 0 precedes every change.
+
+Group, target and member epochs share this one scale.
+"""
 CommittedOffset = NewType("CommittedOffset", int)
-"""An offset in a partition: the next record to read. 0 or more."""
+"""The offset of the next record to read in a partition. It is never negative."""
 
 NO_EPOCH = Epoch(0)
 NO_SERIAL = PartitionSerial(0)
-"""Not told."""
+"""The value of a serial that is unknown."""
 NOBODY = MemberId("")
 
 
 class TopicPartition(NamedTuple):
-    """One partition. A tuple, because assignors make thousands of them."""
+    """One partition of a topic. It is a tuple because assignors create thousands of them."""
 
     topic_id: TopicId
     partition: PartitionNumber
@@ -54,9 +59,9 @@ class Commit(NamedTuple):
     offset: CommittedOffset
     """The next record to read, not the last one read."""
     leader_term: int
-    """Term of the record before it, as the committer saw it; 0: not told."""
+    """The term of the record before `offset` as the committer saw it, or 0 if it was not given."""
     metadata: str
-    """Whatever the committer noted, at most 4 KiB of UTF-8."""
+    """Free text from the committer, at most 4 KiB of UTF-8."""
     committed_at_ms: int
 
     @property
@@ -67,7 +72,7 @@ class Commit(NamedTuple):
 
 
 class ClassicCaller(NamedTuple):
-    """Who a member of a classic group says it is."""
+    """The identity and generation that a member of a classic group claims in a request."""
 
     group: GroupName
     member_id: MemberId
@@ -76,46 +81,47 @@ class ClassicCaller(NamedTuple):
 
 
 class ClassicAssignment(NamedTuple):
-    """What the leader of a classic group gives a member."""
+    """The assignment that the leader of a classic group gives one member."""
 
     member_id: MemberId
     assignment: bytes = b""
     assigned: tuple[TopicPartition, ...] = ()
-    """What the bytes say, if they are a consumer's; ascending. Only for operators."""
+    """The sorted partitions in `assignment`, if it uses the consumer format. For display only."""
 
 
 @dataclass(frozen=True, slots=True)
 class TopicView:
-    """What a group needs to know of a topic."""
+    """The facts about a topic that a group needs."""
 
     topic_id: TopicId
     name: str
     partition_count: int
     younger_count: int = 0
-    """Of a group's topic: the last so many of its partitions were made after the group began."""
+    """In a group's view, how many of the topic's last partitions were created after the group."""
 
     def partitions(self) -> Iterable[TopicPartition]:
-        """All of them, ascending."""
+        """Return all partitions of the topic, in ascending order."""
         topic_id = self.topic_id
         return (TopicPartition(topic_id, PartitionNumber(n)) for n in range(self.partition_count))
 
 
 @dataclass(frozen=True, slots=True)
 class TopicCatalog:
-    """All topics of the cluster, as of one moment of its metadata.
+    """All topics of the cluster, in one version of its metadata.
 
-    `version` grows with every change of the metadata (its log's end). A group remembers the version
-    it was last resolved against, so that a coordinator whose metadata lags does not take a new
-    topic for a deleted one.
+    `version` is the end of the metadata log, so it increases with every change. A group stores the
+    version that it was last resolved against, so that a coordinator with lagging metadata does not
+    mistake a new topic for a deleted one.
     """
 
     version: int
     by_name: Mapping[str, TopicView]
     by_id: Mapping[TopicId, TopicView]
     serials: Mapping[TopicId, Sequence[PartitionSerial]] = field(default_factory=dict)
-    """Of each topic's partitions, by number, and so ascending: partitions are only added."""
+    """The serials of each topic's partitions, by number. They ascend, as partitions are only added.
+    """
     next_serial: PartitionSerial = NO_SERIAL
-    """What the next partition will have that is made."""
+    """The serial that the next new partition will get."""
 
     @classmethod
     def of(
@@ -125,7 +131,7 @@ class TopicCatalog:
         serials: Mapping[TopicId, Sequence[PartitionSerial]] | None = None,
         next_serial: PartitionSerial = NO_SERIAL,
     ) -> TopicCatalog:
-        """From its topics."""
+        """Build a catalog from its topics."""
         views = sorted(topics, key=lambda view: view.name)
         return cls(
             version,
@@ -136,7 +142,7 @@ class TopicCatalog:
         )
 
     def older_count(self, topic_id: TopicId, serial: PartitionSerial) -> int:
-        """How many partitions of the topic, the first ones, were made before `serial`."""
+        """Return how many partitions of the topic were created before `serial`."""
         return bisect_left(self.serials.get(topic_id, ()), serial)
 
     def __contains__(self, partition: TopicPartition) -> bool:
@@ -146,57 +152,60 @@ class TopicCatalog:
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """What a member wants to read: topics by name, topics by pattern, or both."""
+    """The topics that a member wants to read, given by name, by pattern, or both."""
 
     topics: tuple[str, ...] = ()
-    """Ascending, each once."""
+    """The topic names, sorted and distinct."""
     pattern: str = ""
-    """Empty: none. See consumer_groups.patterns for the language."""
+    """A pattern of topic names (see `consumer_groups.patterns`), or empty for none."""
 
     @classmethod
     def to(cls, *topics: str, pattern: str = "") -> Subscription:
-        """From names in any order."""
+        """Build a subscription from names in any order."""
         return cls(tuple(sorted(set(topics))), pattern)
 
 
 @dataclass(frozen=True, slots=True)
 class MemberInfo:
-    """What a member says of itself."""
+    """The details that a member provides when it joins."""
 
     member_id: MemberId
     subscription: Subscription
     instance_id: InstanceId = InstanceId("")
     client_id: str = ""
-    """For people."""
+    """The client's name for itself, for display only."""
     client_host: str = ""
-    """For people."""
+    """The client's address, for display only."""
     assignor: str = ""
-    """Name of the assignor it votes for; empty: no preference."""
+    """The name of the assignor that the member votes for, or empty for no preference."""
     session_timeout_ms: int = 45_000
-    """It is expired when nothing was heard of it for so long; 1,000 to 1,800,000."""
+    """How long the member may be silent before it expires, from 1,000 to 1,800,000."""
     rebalance_timeout_ms: int = 60_000
-    """It is expired when a revocation is not acknowledged for so long; 1,000 to 3,600,000."""
+    """How long the member may take to acknowledge a revocation, from 1,000 to 3,600,000."""
 
 
 @dataclass(frozen=True, slots=True)
 class Poller:
-    """What a member that polls was told and has reported; see `coordinator.polling`."""
+    """What a polling member was sent and what it has reported. See `coordinator.polling`."""
 
     subscription: Subscription = Subscription()
-    """As it said it. Its MemberInfo has the names that this comes to for its user."""
+    """The subscription as the member sent it.
+
+    Its MemberInfo has the topic names that this resolves to for the member's user.
+    """
     epoch: Epoch = NO_EPOCH
-    """What it is told as its member epoch."""
+    """The epoch that is sent to the member as its member epoch."""
     oldest_epoch: Epoch = NO_EPOCH
-    """That it may still show."""
+    """The oldest epoch that the member may still send."""
     away: bool = False
-    """A static member has stopped, and will be back."""
+    """Whether this is a static member that has stopped and will return."""
     since: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
-    """When it was first told of each partition, since it last joined."""
+    """The epoch at which each partition was first sent to the member, since it last joined."""
     offered: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
-    """With the epoch of the last change, as are the next two."""
+    """This and the next two fields map each partition to the epoch of its last change."""
     taken: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
     withdrawn: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
 
     def may_read(self, partition: TopicPartition) -> bool:
-        """For all that the coordinator knows."""
+        """Return whether the member might be reading the partition."""
         return partition in self.since or partition in self.withdrawn

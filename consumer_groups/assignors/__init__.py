@@ -1,15 +1,17 @@
-"""Assignors: who shall own what. Pure functions of the members, the topics and what was before.
+"""Assignors compute a group's target assignment from its members, topics and previous assignment.
 
-| name | for whom |
+They are pure functions.
+
+| name | purpose |
 |---|---|
-| sticky | the default: loads as even as the subscriptions allow, and few partitions move |
-| range | joins: partitions with one number of topics with equal counts go to one member |
+| sticky | The default. It balances as evenly as the subscriptions allow, and moves few partitions. |
+| range | For joins. Partitions with the same number go to one member if their topics have equal partition counts. |
 
-A group uses the assignor that most of its members vote for; among equals the one that comes first
-here; without any vote, sticky.
+A group uses the assignor that most of its members vote for. A tie goes to the one listed first.
+Without any votes, the group uses sticky.
 
-Invariant: every partition that somebody subscribes to is given to exactly one member that
-subscribes to its topic; nothing else is given.
+Invariant: every partition of a subscribed topic is assigned to exactly one member that subscribes
+to that topic. No other partition is assigned.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ ASSIGNORS: Mapping[str, Assignor] = {
 
 
 def check_assignor(name: str) -> None:
-    """Raises UNKNOWN_ASSIGNOR; empty is no preference."""
+    """Raise UNKNOWN_ASSIGNOR for an unknown name. An empty name means no preference."""
     if name and name not in ASSIGNORS:
         raise GroupError(
             Reason.UNKNOWN_ASSIGNOR,
@@ -39,7 +41,7 @@ def check_assignor(name: str) -> None:
 
 
 def elected_assignor(votes: Iterable[str]) -> str:
-    """The assignor with most votes. A name that this version does not know has no vote."""
+    """Return the assignor with the most votes, ignoring names that this version does not know."""
     counts = dict.fromkeys(ASSIGNORS, 0)
     for vote in votes:
         if vote in counts:

@@ -1,4 +1,4 @@
-"""What an assignor is given, and what it gives."""
+"""The interface that every assignor implements."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from consumer_groups.types import MemberId, TopicId, TopicPartition
 
 @dataclass(frozen=True, slots=True)
 class Subscriber:
-    """A member and the topics it wants."""
+    """A member and the topics that it subscribes to."""
 
     member_id: MemberId
     topics: tuple[TopicId, ...]
-    """Ascending, each once; all of them are known."""
+    """The ids of its topics, sorted and distinct. All of them exist."""
 
 
 Assignment = dict[MemberId, tuple[TopicPartition, ...]]
-"""Partitions of every member, ascending; members without any are there too."""
+"""The sorted partitions of each member, including members that have none."""
 
 
 class Assignor(Protocol):
-    """Deterministic: equal arguments give equal results."""
+    """An assignment strategy. It must be deterministic: equal arguments give equal results."""
 
     name: ClassVar[str]
 
@@ -33,12 +33,12 @@ class Assignor(Protocol):
         partition_counts: Mapping[TopicId, int],
         previous: Mapping[MemberId, Sequence[TopicPartition]],
     ) -> Assignment:
-        """Who shall own what.
+        """Return the partitions that each member should own.
 
         Args:
-            subscribers: the members in the order in which they joined, each once.
-            partition_counts: of every topic that a subscriber names.
-            previous: the assignment before, each partition once; it may name members and partitions
-                that are gone.
+            subscribers: The distinct members, in the order in which they joined.
+            partition_counts: The number of partitions of every topic that a subscriber names.
+            previous: The previous assignment, with each partition at most once. It may name members
+                and partitions that no longer exist.
         """
         ...

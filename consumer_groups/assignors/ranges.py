@@ -1,14 +1,15 @@
-"""Ranges: each topic's partitions are cut into runs, one for each subscriber, in joining order.
+"""The range assignor, which gives each subscriber a contiguous range of each topic's partitions.
 
-Topics with equal partition counts and the same subscribers are cut at the same places, so that
-partition n of each goes to the same member: what a join of two streams needs. When a topic has
-fewer partitions than subscribers, the last to join get nothing. Runs differ by at most one per
-topic; over many topics the first members get more, which is the price.
+Topics with equal partition counts and the same subscribers are split at the same points. Partition
+n of each topic then goes to the same member, which a join of two streams requires. If a topic has
+fewer partitions than subscribers, the members that joined last get none. The ranges of one topic
+differ in size by at most one. The drawback is that, over many topics, the first members get more
+partitions.
 
-Members are taken in the order in which they joined (a static member that returns has its
-predecessor's place), so a newcomer goes to the end and shifts the runs as little as runs can.
+Members are ordered by when they joined, and a static member that returns takes its predecessor's
+position. A new member therefore goes last, which shifts the ranges as little as possible.
 
-Source: the range assignor of Kafka, whose order is by member id instead.
+This is Kafka's range assignor, except that Kafka orders members by id.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from consumer_groups.types import MemberId, PartitionNumber, TopicId, TopicParti
 
 
 class RangeAssignor:
-    """Implements Assignor."""
+    """The Assignor that splits each topic into one contiguous range per subscriber."""
 
     name: ClassVar[str] = "range"
 

@@ -1,1 +1,1 @@
-"""The group coordinator: state, decisions, replay, wire forms, questions."""
+"""The group coordinator's state machine: its state, decisions, replay, encoding and queries."""

@@ -1,4 +1,4 @@
-"""What a request may say; each refusal names the value and what is allowed."""
+"""Validates requests. Each refusal names the offending value and what is allowed."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ from consumer_groups.limits import (
 from consumer_groups.types import GroupName, MemberInfo, TopicCatalog, TopicPartition
 
 NAMED_MAX: Final = 10
-"""Partitions that a message names; the error itself has them all."""
+"""The most partitions that an error message lists. The error object contains all of them."""
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 def check_group_name(name: GroupName) -> None:
-    """Raises INVALID_GROUP_NAME."""
+    """Raise INVALID_GROUP_NAME unless the name is valid."""
     if len(name) <= NAME_CHARACTERS_MAX and name.isprintable() and name not in {"", ".", ".."}:
         return
     shown = ascii(name[:NAME_CHARACTERS_MAX])
@@ -48,9 +48,11 @@ def check_group_name(name: GroupName) -> None:
 
 
 def check_member(info: MemberInfo, *, polls: bool = False) -> None:
-    """Raises INVALID_REQUEST, TOO_MANY_TOPICS, UNKNOWN_ASSIGNOR. Patterns are checked where they
-    are compiled."""
-    plain = re.sub("[+/=]", "_", info.member_id) if polls else info.member_id  # It is base64.
+    """Validate a member's details. Raises INVALID_REQUEST, TOO_MANY_TOPICS or UNKNOWN_ASSIGNOR.
+
+    A pattern is not validated until it is compiled.
+    """
+    plain = re.sub("[+/=]", "_", info.member_id) if polls else info.member_id  # Kafka uses base64.
     if not _is_name(plain, MEMBER_ID_CHARACTERS_MAX):
         raise _not_a_name("member id", info.member_id, MEMBER_ID_CHARACTERS_MAX)
     if info.instance_id and not _is_name(info.instance_id, NAME_CHARACTERS_MAX):
@@ -90,7 +92,7 @@ def check_member(info: MemberInfo, *, polls: bool = False) -> None:
 
 
 def check_session_timeout(info: MemberInfo) -> None:
-    """Raises INVALID_REQUEST."""
+    """Raise INVALID_REQUEST if the session timeout is out of range."""
     check_range(
         "session_timeout_ms",
         info.session_timeout_ms,
@@ -100,7 +102,7 @@ def check_session_timeout(info: MemberInfo) -> None:
 
 
 def check_room_for_member(group: Group) -> None:
-    """Raises GROUP_FULL."""
+    """Raise GROUP_FULL if the group cannot accept another member."""
     if len(group.members) >= MEMBERS_PER_GROUP_MAX:
         raise GroupError(
             Reason.GROUP_FULL,
@@ -111,8 +113,10 @@ def check_room_for_member(group: Group) -> None:
 
 
 def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, ...]:
-    """By partition, ascending. Raises INVALID_REQUEST, TOO_MANY_PARTITIONS, OFFSET_OUT_OF_RANGE,
-    METADATA_TOO_LARGE."""
+    """Validate the offsets, and return them sorted by partition.
+
+    Raises INVALID_REQUEST, TOO_MANY_PARTITIONS, OFFSET_OUT_OF_RANGE or METADATA_TOO_LARGE.
+    """
     ordered = tuple(sorted(offsets))
     check_partitions([offset.partition for offset in ordered])
     metadata_bytes = 0
@@ -137,7 +141,10 @@ def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, 
 
 
 def check_partitions(partitions: list[TopicPartition]) -> None:
-    """At least one, in order, each once. Raises INVALID_REQUEST, TOO_MANY_PARTITIONS."""
+    """Check that a sorted list of partitions is not empty, too long or repetitive.
+
+    Raises INVALID_REQUEST or TOO_MANY_PARTITIONS.
+    """
     if len(partitions) > PARTITIONS_PER_REQUEST_MAX:
         raise GroupError(
             Reason.TOO_MANY_PARTITIONS,
@@ -155,7 +162,7 @@ def check_partitions(partitions: list[TopicPartition]) -> None:
 
 
 def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog) -> None:
-    """Raises UNKNOWN_TOPIC, UNKNOWN_PARTITION."""
+    """Raise UNKNOWN_TOPIC or UNKNOWN_PARTITION unless all the partitions exist."""
     for partition in partitions:
         view = catalog.by_id.get(partition.topic_id)
         if view is None:
@@ -177,7 +184,7 @@ def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog
 
 
 def list_of(partitions: Iterable[TopicPartition]) -> str:
-    """The first of them, for a message."""
+    """Format the first NAMED_MAX partitions for an error message."""
     named = [_named(partition) for partition in partitions]
     more = f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else ""
     return ", ".join(named[:NAMED_MAX]) + more
@@ -202,7 +209,7 @@ def _not_a_name(what: str, text: str, longest: int) -> GroupError:
 
 
 def check_range(what: str, value: int, least: int, most: int) -> None:
-    """Raises INVALID_REQUEST."""
+    """Raise INVALID_REQUEST unless the value is in [least, most]."""
     if not least <= value <= most:
         raise GroupError(
             Reason.INVALID_REQUEST,

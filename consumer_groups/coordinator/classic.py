@@ -1,19 +1,22 @@
-"""Kafka's classic groups: all members join, one of them assigns, the coordinator passes it on.
+"""Kafka's classic group protocol: all members join, and their leader computes the assignment.
+
+The coordinator only passes the assignment on to the members.
 
 | from | to | when |
 |---|---|---|
-| any | JOINING | a member is new, gone, or offers something else; the leader of a STABLE group joins |
-| JOINING | SYNCING | all members have joined: a generation begins, and the oldest member leads it |
+| any | JOINING | a member is added or removed, or changes what it offers; or the leader of a STABLE group joins again |
+| JOINING | SYNCING | all members have joined, so a generation begins with the oldest member as its leader |
 | SYNCING | STABLE | the leader has sent the assignments |
 
-A static member that returns to a STABLE group, with the same topics and protocol names, takes its
-predecessor's place without a rebalance (KIP-345).
+A static member that returns to a STABLE group with the same topics and protocol names replaces its
+predecessor without a rebalance (KIP-345).
 
-Joins are records too, so another coordinator goes on in any phase. A generation is the group's epoch
-when it began, and the epoch of its members. They have no target and no grants.
+Joins are stored as records too, so a new coordinator can continue in any phase. The generation id
+is the group epoch at which the generation began, and is also the epoch of its members. Classic
+members have no target and no grants.
 
-Invariant: a group that is JOINING awaits a member, and one that is SYNCING its leader.
-Invariant: there is a protocol that all members offer.
+Invariant: a JOINING group awaits at least one member, and a SYNCING group awaits its leader.
+Invariant: at least one protocol is offered by all members.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ from consumer_groups.types import NOBODY, ClassicCaller, Epoch, MemberInfo
 
 
 class ClassicPhase(Enum):
-    """Derived, not stored. The values are Kafka's names."""
+    """The state of a classic group. It is derived, not stored. The values are Kafka's names."""
 
     EMPTY = "Empty"
     JOINING = "PreparingRebalance"
@@ -58,14 +61,14 @@ class ClassicPhase(Enum):
 
 
 def classic_phase(group: Group) -> ClassicPhase:
-    """Of a classic group."""
+    """Return the phase of a classic group."""
     if (leader := group.members.get(group.leader)) is None:
         return ClassicPhase.JOINING if group.members else ClassicPhase.EMPTY
     return ClassicPhase.SYNCING if leader.awaited else ClassicPhase.STABLE
 
 
 def join(state: CoordinatorState, command: ClassicJoin) -> tuple[list[Record], Changed]:
-    """See ClassicJoin. Raises as `check_join`, `check_bytes` and `resolve`."""
+    """Decide a ClassicJoin. Raises the errors of `check_join`, `check_bytes` and `resolve`."""
     name, info, now_ms = command.group, command.member, command.now_ms
     known = check_join(state, command)
     draft = Draft.of_any(state, name, now_ms, command.catalog, command.user)
@@ -89,7 +92,7 @@ def join(state: CoordinatorState, command: ClassicJoin) -> tuple[list[Record], C
 
 
 def _cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | None:
-    """Of the rebalance that the join begins, if it does."""
+    """Return the cause of the rebalance that this join starts, or None if it starts none."""
     phase = classic_phase(group)
     if phase is ClassicPhase.JOINING:
         return None
@@ -101,7 +104,7 @@ def _cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | 
     ):
         return Cause.SUBSCRIPTION_CHANGED
     if command.is_new:
-        # A leader that is at work assigns to the predecessor's id.
+        # While SYNCING, the leader's assignment still uses the predecessor's member id.
         return Cause.MEMBER_RETURNED if phase is ClassicPhase.SYNCING else None
     if known.metadata != command.metadata:
         return Cause.SUBSCRIPTION_CHANGED
@@ -110,7 +113,10 @@ def _cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | 
 
 
 def _begin_generation(draft: Draft) -> None:
-    """If all have joined. Each votes for the first of its protocols that all offer."""
+    """Begin a generation if all members have joined.
+
+    Each member votes for the first of its protocols that all members offer.
+    """
     group = draft.group
     if classic_phase(group) is not ClassicPhase.JOINING:
         return
@@ -124,7 +130,10 @@ def _begin_generation(draft: Draft) -> None:
 
 
 def sync(state: CoordinatorState, command: ClassicSync) -> tuple[list[Record], Changed]:
-    """See ClassicSync. Raises as `heartbeat` and `check_bytes`, and INCONSISTENT_GROUP_PROTOCOL."""
+    """Decide a ClassicSync.
+
+    Raises INCONSISTENT_GROUP_PROTOCOL and the errors of `heartbeat` and `check_bytes`.
+    """
     group = heartbeat(state, command.caller)
     for said, known in (
         (command.protocol_type, group.protocol_type),
@@ -144,7 +153,10 @@ def sync(state: CoordinatorState, command: ClassicSync) -> tuple[list[Record], C
 
 
 def heartbeat(state: CoordinatorState, caller: ClassicCaller) -> Group:
-    """The group, unless the member has to join. Raises as `in_generation`, REBALANCE_IN_PROGRESS."""
+    """Validate a classic member's heartbeat, and return its group.
+
+    Raises REBALANCE_IN_PROGRESS if the member must join again, and the errors of `in_generation`.
+    """
     group = in_generation(state, caller)
     if classic_phase(group) is ClassicPhase.JOINING:
         raise rebalancing(group)
@@ -152,7 +164,7 @@ def heartbeat(state: CoordinatorState, caller: ClassicCaller) -> Group:
 
 
 def leave(state: CoordinatorState, command: ClassicLeave) -> tuple[list[Record], Changed]:
-    """See ClassicLeave. Raises as `classic_member`."""
+    """Decide a ClassicLeave. Raises the errors of `classic_member`."""
     caller = command.caller
     if not caller.member_id and (group := state.groups.get(caller.group)):
         caller = caller._replace(member_id=group.instances.get(caller.instance_id, NOBODY))
@@ -163,7 +175,7 @@ def leave(state: CoordinatorState, command: ClassicLeave) -> tuple[list[Record],
 
 
 def remove(draft: Draft, info: MemberInfo, cause: Cause, now_ms: int) -> None:
-    """The others join again, or need not wait for this one any longer."""
+    """Remove a classic member. This starts a rebalance, or stops a running one awaiting it."""
     group = draft.group
     if classic_phase(group) is not ClassicPhase.JOINING:
         draft.emit(RebalanceBegan(group.name, group.protocol_type))

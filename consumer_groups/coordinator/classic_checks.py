@@ -1,4 +1,4 @@
-"""Who may join a classic group, and who may speak in it."""
+"""Validates the joins and the other requests of classic members."""
 
 from __future__ import annotations
 
@@ -25,8 +25,12 @@ from consumer_groups.types import NO_EPOCH, NOBODY, ClassicCaller
 
 
 def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
-    """Returns the member as the group knows it, or its predecessor. Raises as `classic_member`, and
-    INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL."""
+    """Validate a ClassicJoin. Return the known member or its static predecessor, or None if it is
+    new.
+
+    Raises INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL and the
+    errors of `classic_member`.
+    """
     info, group = command.member, state.groups.get(command.group)
     _check_request(command)
     if command.is_new:
@@ -75,13 +79,13 @@ def _check_protocols(group: Group, command: ClassicJoin, known: Member | None) -
 
 
 def common_protocols(members: Iterable[Member]) -> list[str]:
-    """Of one member or more."""
+    """Return the protocols that all the members offer. There must be at least one member."""
     first, *others = dict.fromkeys(member.protocols for member in members)
     return [protocol for protocol in first if all(protocol in each for each in others)]
 
 
 def check_bytes(state: CoordinatorState, group: Group) -> None:
-    """Of the group as a decision leaves it. Raises GROUP_FULL."""
+    """Raise GROUP_FULL if the metadata and assignments in the updated `group` are too large."""
     before, size = state.groups.get(group.name), group.classic_bytes
     held = state.held_by(group.creator).classic_bytes
     free = room(CLASSIC_BYTES_MAX, state.classic_bytes, held)
@@ -96,7 +100,7 @@ def check_bytes(state: CoordinatorState, group: Group) -> None:
 
 
 def classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
-    """Raises INSTANCE_ID_IN_USE for one that was replaced, UNKNOWN_MEMBER."""
+    """Return the member. Raises UNKNOWN_MEMBER, or INSTANCE_ID_IN_USE if it was replaced."""
     member_id, group = caller.member_id, state.groups.get(caller.group)
     if caller.instance_id and group is not None:
         member_id = group.instances.get(caller.instance_id, NOBODY)
@@ -110,8 +114,10 @@ def classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
 
 
 def in_generation(state: CoordinatorState, caller: ClassicCaller) -> Group:
-    """The group of a member of its newest generation. Raises as `classic_member`, and
-    STALE_MEMBER_EPOCH."""
+    """Return the caller's group, provided that the caller is in its current generation.
+
+    Raises STALE_MEMBER_EPOCH and the errors of `classic_member`.
+    """
     generation = classic_member(state, caller).epoch
     if caller.generation != generation or generation == NO_EPOCH:
         raise GroupError(
@@ -122,7 +128,7 @@ def in_generation(state: CoordinatorState, caller: ClassicCaller) -> Group:
 
 
 def rebalancing(group: Group) -> GroupError:
-    """What makes a member join again."""
+    """Return the REBALANCE_IN_PROGRESS error, which makes a member join again."""
     return GroupError(Reason.REBALANCE_IN_PROGRESS, f"group {group.name} rebalances: join again")
 
 

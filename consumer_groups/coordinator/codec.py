@@ -1,7 +1,7 @@
-"""Records and snapshots of a coordinator as bytes: proto/consumer_groups/v1/coordinator.proto.
+"""Serializes a coordinator's records and snapshots (proto/consumer_groups/v1/coordinator.proto).
 
-Invariant: equal values give equal bytes (no protobuf maps; partitions in columns, sorted); a state
-that went through bytes is equal to itself.
+Invariant: equal values give equal bytes, because the format has no protobuf maps and stores
+partitions in sorted columns. Decoding an encoded state gives an equal state.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ SNAPSHOT_FORMAT_VERSION: Final = 1
 
 
 class UnreadableGroups(ValueError):
-    """Bytes that were committed can not be read: a newer version wrote them, or a defect."""
+    """Committed bytes cannot be decoded, because a newer version wrote them or because of a bug."""
 
 
 def encode_record(record: Record) -> bytes:
-    """For the log."""
+    """Serialize a record for the log."""
     return record_to_proto(record).SerializeToString(deterministic=True)
 
 
 def decode_record(data: bytes) -> Record:
-    """From the log. Raises UnreadableGroups."""
+    """Parse a record from the log. Raises UnreadableGroups."""
     try:
         record = record_from_proto(pb.CoordinatorRecord.FromString(data))
         if record is None:
@@ -50,7 +50,7 @@ def decode_record(data: bytes) -> Record:
 
 
 def encode_snapshot(state: CoordinatorState) -> bytes:
-    """All groups."""
+    """Serialize the state of all groups."""
     message = pb.CoordinatorSnapshot(
         format_version=SNAPSHOT_FORMAT_VERSION, epoch_floor=state.epoch_floor
     )
@@ -60,7 +60,7 @@ def encode_snapshot(state: CoordinatorState) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> CoordinatorState:
-    """From a snapshot. Raises UnreadableGroups."""
+    """Rebuild the state from a snapshot. Raises UnreadableGroups."""
     try:
         message = pb.CoordinatorSnapshot.FromString(data)
     except DecodeError as error:
@@ -90,7 +90,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
 
 
 def _with_owners(group: Group) -> Group:
-    """With what is not written, because it follows from the rest."""
+    """Return the group with its derived fields, which a snapshot does not store, filled in."""
     members = group.members
     return replace(
         group,

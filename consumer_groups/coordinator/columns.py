@@ -1,4 +1,6 @@
-"""Partitions, and what goes with them, in columns: one message a topic, the numbers packed."""
+"""Encodes partitions and their data as columns: one protobuf message per topic, with packed
+numbers.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +20,13 @@ from consumer_groups.v1 import coordinator_pb2 as pb
 
 
 def partitions_to_proto(partitions: Iterable[TopicPartition]) -> Iterator[pb.TopicPartitions]:
-    """In any order."""
+    """Encode partitions, which may be given in any order."""
     for topic_id, run in groupby(sorted(partitions), key=lambda partition: partition[0]):
         yield pb.TopicPartitions(topic_id=topic_id, partitions=[number for _, number in run])
 
 
 def partitions_from_proto(messages: Iterable[pb.TopicPartitions]) -> tuple[TopicPartition, ...]:
-    """Ascending."""
+    """Decode partitions, in ascending order."""
     return tuple(
         TopicPartition(TopicId(message.topic_id), PartitionNumber(number))
         for message in messages
@@ -33,7 +35,7 @@ def partitions_from_proto(messages: Iterable[pb.TopicPartitions]) -> tuple[Topic
 
 
 def granted_to_proto(granted: Mapping[TopicPartition, Epoch]) -> Iterator[pb.GrantedPartitions]:
-    """Partitions with the epochs of their grants, by topic and epoch."""
+    """Encode partitions with their grant epochs, as one message per topic and epoch."""
     columns: dict[tuple[TopicId, Epoch], list[PartitionNumber]] = {}
     for partition, epoch in sorted(granted.items()):
         columns.setdefault((partition.topic_id, epoch), []).append(partition.partition)
@@ -42,7 +44,7 @@ def granted_to_proto(granted: Mapping[TopicPartition, Epoch]) -> Iterator[pb.Gra
 
 
 def granted_from_proto(messages: Iterable[pb.GrantedPartitions]) -> dict[TopicPartition, Epoch]:
-    """The inverse."""
+    """Decode partitions with their grant epochs."""
     return {
         TopicPartition(TopicId(message.topic_id), PartitionNumber(number)): Epoch(message.epoch)
         for message in messages
@@ -51,7 +53,7 @@ def granted_from_proto(messages: Iterable[pb.GrantedPartitions]) -> dict[TopicPa
 
 
 def offsets_to_proto(offsets: Iterable[OffsetToCommit]) -> Iterator[pb.TopicPositions]:
-    """Offsets of a record, which come by partition."""
+    """Encode the offsets of a record, which must be sorted by partition."""
     for topic_id, run in groupby(offsets, key=lambda offset: offset[0][0]):
         partitions, committed, terms, metadata = zip(*run, strict=True)
         yield pb.TopicPositions(
@@ -64,7 +66,7 @@ def offsets_to_proto(offsets: Iterable[OffsetToCommit]) -> Iterator[pb.TopicPosi
 
 
 def offsets_from_proto(messages: Iterable[pb.TopicPositions]) -> tuple[OffsetToCommit, ...]:
-    """The inverse. Raises ValueError for columns of unequal length."""
+    """Decode the offsets of a record. Raises ValueError if the columns differ in length."""
     return tuple(
         OffsetToCommit(
             TopicPartition(TopicId(message.topic_id), PartitionNumber(number)),
@@ -86,8 +88,10 @@ def offsets_from_proto(messages: Iterable[pb.TopicPositions]) -> tuple[OffsetToC
 def commits_to_proto(
     commits: Mapping[TopicId, Mapping[PartitionNumber, Commit]],
 ) -> Iterator[pb.TopicPositions]:
-    """Committed offsets of a snapshot, without a step per partition that is Python's: there may be
-    very many."""
+    """Encode the committed offsets of a snapshot.
+
+    There may be very many, so this avoids running Python code per partition.
+    """
     for topic_id in sorted(commits):
         of_topic = commits[topic_id]
         numbers = sorted(of_topic)
@@ -105,7 +109,9 @@ def commits_to_proto(
 def commits_from_proto(
     messages: Iterable[pb.TopicPositions],
 ) -> dict[TopicId, dict[PartitionNumber, Commit]]:
-    """The inverse. Raises ValueError for columns of unequal length."""
+    """Decode the committed offsets of a snapshot. Raises ValueError if the columns differ in
+    length.
+    """
     commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     for message in messages:
         size = len(message.partitions)

@@ -1,11 +1,11 @@
-"""A group while a command is decided: its records so far, and the group as these make it.
+"""Builds one decision: the records emitted so far, and the group that results from them.
 
-Decisions are written as a story: remove the member, bump the epoch, assign a new target, and let
-`reconcile` find out what may be granted and what must be revoked. Each step reads the group as the
-steps before left it, through the same code that replays records.
+A decision is a sequence of steps. For example, it removes a member, bumps the epoch, computes a new
+target, and lets `reconcile` work out the grants and revocations. Each step sees the group as the
+earlier steps left it, because records are applied by the same code that replays them.
 
-Reconciling is incremental. A member is looked at when its target changed, when a partition it
-waits for became free, when it lost one, or when it joined; nobody else can have anything to gain.
+Reconciliation is incremental. It examines a member only if its target changed, a partition that it
+waits for became free, it lost a partition, or it joined. No other member can be affected.
 """
 
 from __future__ import annotations
@@ -52,30 +52,30 @@ from consumer_groups.types import (
 
 
 class Draft:
-    """Records of one decision about one group."""
+    """The records of one decision about one group, and the group with those records applied."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
         self.records: list[Record] = []
         self.removed: dict[MemberId, None] = {}
         self._touched: dict[MemberId, None] = {}
-        """Their assignment changed."""
+        """The members whose assignment this decision has changed."""
         self._candidates: dict[MemberId, None] = {}
-        """They may have something to gain or to give up."""
+        """The members that may have a partition to be granted or revoked."""
         self._losers: dict[MemberId, None] = {}
-        """They lost partitions without being asked."""
+        """The members that lost partitions to fencing, without a revocation."""
         self._freed: list[TopicPartition] = []
 
     @classmethod
     def of_existing(cls, state: CoordinatorState, name: GroupName) -> Draft:
-        """Raises UNKNOWN_GROUP."""
+        """Start a draft for an existing group. Raises UNKNOWN_GROUP."""
         return cls(known_group(state, name))
 
     @classmethod
     def of_any(
         cls, state: CoordinatorState, name: GroupName, now_ms: int, catalog: TopicCatalog, user: str
     ) -> Draft:
-        """Creates the group for this user when it is not there. Raises TOO_MANY_GROUPS."""
+        """Start a draft, creating the group for this user if necessary. Raises TOO_MANY_GROUPS."""
         group = state.groups.get(name)
         if group is not None:
             return cls(group)
@@ -93,7 +93,7 @@ class Draft:
         return draft
 
     def emit(self, record: Record) -> None:
-        """Add a record, and what follows from it for reconciling."""
+        """Add a record, apply it to the group, and note which members `reconcile` must examine."""
         group = self.group
         match record:
             case MemberJoined():
@@ -126,13 +126,13 @@ class Draft:
     def bump(
         self, cause: Cause, at_ms: int, member_id: MemberId = NOBODY, detail: str = ""
     ) -> None:
-        """The group's next epoch."""
+        """Advance the group epoch by one."""
         epoch = Epoch(self.group.epoch + 1)
         detail = detail[:DETAIL_CHARACTERS_MAX]
         self.emit(EpochBumped(self.group.name, epoch, cause, at_ms, member_id, detail))
 
     def retarget(self) -> None:
-        """Assign anew, at the group's epoch."""
+        """Run the assignor to compute a new target at the group epoch."""
         group = self.group
         members = group.in_order()
         name = elected_assignor(member.info.assignor for member in members)
@@ -155,16 +155,16 @@ class Draft:
         )
 
     def keep_target(self) -> None:
-        """The same target, at the group's epoch."""
+        """Move the existing target to the group epoch, unchanged."""
         group = self.group
         self.emit(TargetAssigned(group.name, group.epoch, group.assignor, ()))
 
     def consider(self, member_id: MemberId) -> None:
-        """Look at this member too when reconciling."""
+        """Make `reconcile` examine this member too."""
         self._candidates[member_id] = None
 
     def reconcile(self) -> None:
-        """Ask for what must be given up, grant what is free and may be granted."""
+        """Revoke partitions outside their owner's target, and grant free ones where allowed."""
         group = self.group
         for partition in self._freed:
             wanting = group.wanted_by.get(partition)
@@ -181,7 +181,7 @@ class Draft:
             self.emit(MembersReconciled(group.name, tuple(changes)))
 
     def _step(self, group: Group, member: Member) -> MemberReconciled | None:
-        """The member's next step towards its target; None: it has to wait, or is there."""
+        """Return the member's next step towards its target, or None if it has none now."""
         member_id = member.info.member_id
         surplus = [p for p in member.owned if group.wanted_by.get(p) != member_id]
         if surplus:
@@ -194,7 +194,7 @@ class Draft:
         return None
 
     def changed(self, but: MemberId = NOBODY) -> Changed:
-        """What others must be told, without the member that is answered."""
+        """Return the notifications to send. They omit the member `but`, which gets the response."""
         told = {**self._touched, **self._losers}
         return Changed(
             self.group.name,
@@ -209,7 +209,7 @@ class Draft:
 
 
 def subscribers(group: Group, members: Iterable[Member]) -> list[Subscriber]:
-    """Members with the ids of their topics, as far as these exist."""
+    """Return each member with the ids of the existing topics that it subscribes to."""
     by_name = {view.name: topic_id for topic_id, view in group.topics.items()}
     found: dict[Subscription, tuple[TopicId, ...]] = {}
     result = []
@@ -227,7 +227,7 @@ def subscribers(group: Group, members: Iterable[Member]) -> list[Subscriber]:
 
 
 def assignment_of(group: Group, member_id: MemberId) -> MemberAssignment:
-    """All that a member of the group owns."""
+    """Return a member's complete current assignment."""
     member = group.members[member_id]
     return MemberAssignment(
         group.name,
@@ -249,7 +249,7 @@ def assignment_of(group: Group, member_id: MemberId) -> MemberAssignment:
 
 
 def known_group(state: CoordinatorState, name: GroupName) -> Group:
-    """Raises UNKNOWN_GROUP."""
+    """Return the named group. Raises UNKNOWN_GROUP."""
     group = state.groups.get(name)
     if group is None:
         shown = ascii(name[:NAME_CHARACTERS_MAX])
@@ -264,7 +264,10 @@ def known_group(state: CoordinatorState, name: GroupName) -> Group:
 def known_member(
     state: CoordinatorState, name: GroupName, member_id: MemberId, *, classic: bool = False
 ) -> Member:
-    """Raises UNKNOWN_MEMBER, also when the group is unknown or of the other kind."""
+    """Return a member of the named group.
+
+    Raises UNKNOWN_MEMBER, also if the group is unknown or the member does not match `classic`.
+    """
     group = state.groups.get(name)
     member = group.members.get(member_id) if group is not None else None
     if member is None or bool(member.protocols) != classic:
@@ -280,7 +283,7 @@ def known_member(
 
 
 def check_epoch(name: GroupName, member: Member, epoch: Epoch) -> None:
-    """A member can not have seen an epoch that it was never given. Raises STALE_MEMBER_EPOCH."""
+    """Raise STALE_MEMBER_EPOCH if the member claims a higher epoch than it was ever given."""
     newest = max(member.epoch, (member.poller or member).epoch)
     if epoch > newest:
         raise GroupError(

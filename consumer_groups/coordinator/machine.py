@@ -1,4 +1,4 @@
-"""The state machine of one partition of `__consumer_offsets`: what commands do.
+"""The state machine of one partition of `__consumer_offsets`, which turns commands into records.
 
 | command | records | refused with |
 |---|---|---|
@@ -14,10 +14,11 @@
 | DeleteGroup | GroupDeleted | UNKNOWN_GROUP, GROUP_NOT_EMPTY |
 | ClassicJoin, ClassicSync, ClassicLeave, ClassicCommit | RebalanceBegan, ProtocolsOffered, GenerationBegan, AssignmentsSent, and some of the above | see `classic` |
 
-The records of one decision belong together: the caller appends them as one entry.
-A command that would change nothing leads to no record.
+The caller must append the records of one decision as one entry. A command that would change nothing
+produces no records.
 
-Invariant: `decide` and `replay` are pure; `replay` is total; a group is the fold of its records.
+Invariant: `decide` and `replay` are pure, `replay` is total, and a group is the fold of its
+records.
 """
 
 from __future__ import annotations
@@ -53,21 +54,24 @@ from consumer_groups.responses import Response
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What a command changes and what its caller is told once that is committed."""
+    """The records that a command appends, and the response to return once they commit."""
 
     records: tuple[Record, ...]
     response: Response
 
 
 class CoordinatorMachine:
-    """A replicated state machine: initial, decide, replay, encode, decode, snapshot, restore."""
+    """The group coordinator as a replicated state machine.
+
+    It has the methods of `replication.runtime.machine.StateMachine`, without importing it.
+    """
 
     def initial(self) -> CoordinatorState:
-        """The state of an empty log."""
+        """Return the state of an empty log."""
         return CoordinatorState()
 
     def decide(self, state: CoordinatorState, command: Command) -> Decision:
-        """What the command does in this state. Raises GroupError to refuse it."""
+        """Return the command's records and response. Raises GroupError to refuse it."""
         records, response = _decided(state, command)
         return Decision(tuple(records), response)
 
@@ -77,23 +81,23 @@ class CoordinatorMachine:
         record: Record,
         offset: int,
     ) -> CoordinatorState:
-        """The state after a record."""
+        """Return the state after a record."""
         return replay(state, record)
 
     def encode(self, record: Record) -> bytes:
-        """For the log."""
+        """Serialize a record for the log."""
         return codec.encode_record(record)
 
     def decode(self, data: bytes) -> Record:
-        """From the log. Raises UnreadableGroups."""
+        """Parse a record from the log. Raises UnreadableGroups."""
         return codec.decode_record(data)
 
     def snapshot(self, state: CoordinatorState) -> bytes:
-        """The whole state; equal states give equal bytes."""
+        """Serialize the whole state. Equal states give equal bytes."""
         return codec.encode_snapshot(state)
 
     def restore(self, data: bytes) -> CoordinatorState:
-        """From a snapshot. Raises UnreadableGroups."""
+        """Rebuild the state from a snapshot. Raises UnreadableGroups."""
         return codec.decode_snapshot(data)
 
 

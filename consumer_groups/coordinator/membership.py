@@ -1,4 +1,4 @@
-"""Joining, giving up, leaving, expiring, and what new topics mean."""
+"""Decides joins, acknowledgements of revocations, leaves, expiries and topic changes."""
 
 from __future__ import annotations
 
@@ -40,9 +40,12 @@ _EXPIRED = {
 
 
 def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
-    """See Join. Raises INVALID_GROUP_NAME, INVALID_REQUEST, INVALID_PATTERN, UNKNOWN_ASSIGNOR,
-    UNKNOWN_MEMBER, UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE,
-    INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL, TOO_MANY_*."""
+    """Decide a Join.
+
+    Raises INVALID_GROUP_NAME, INVALID_REQUEST, INVALID_PATTERN, UNKNOWN_ASSIGNOR, UNKNOWN_MEMBER,
+    UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE,
+    INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL or TOO_MANY_*.
+    """
     check_group_name(command.group)
     check_member(command.member, polls=command.polls)
     group = state.groups.get(command.group)
@@ -68,7 +71,7 @@ def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
 
 
 def _resume(state: CoordinatorState, command: Join, known: Member) -> tuple[list[Record], Joined]:
-    """A member that is there already: nothing is new, or what it says of itself."""
+    """Decide the Join of an existing member, which writes records only if its details changed."""
     draft = Draft.of_existing(state, command.group)
     info, before = command.member, known.info
     member_id = info.member_id
@@ -94,7 +97,10 @@ def _resume(state: CoordinatorState, command: Join, known: Member) -> tuple[list
 
 
 def _replaced(draft: Draft, command: Join) -> Member | None:
-    """Whom a static member takes over from. Raises INSTANCE_ID_IN_USE, GROUP_FULL."""
+    """Return the member that a static member replaces, or None.
+
+    Raises INSTANCE_ID_IN_USE or GROUP_FULL.
+    """
     group, instance_id = draft.group, command.member.instance_id
     holder = group.instances.get(instance_id) if instance_id else None
     if holder is not None:
@@ -143,11 +149,11 @@ def _enter(draft: Draft, command: Join, replaced: Member | None) -> None:
 def acknowledge(
     state: CoordinatorState, command: AcknowledgeRevocation
 ) -> tuple[list[Record], Acknowledged]:
-    """See AcknowledgeRevocation. Raises UNKNOWN_MEMBER, STALE_MEMBER_EPOCH.
+    """Decide an AcknowledgeRevocation. Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
 
-    An acknowledgement with a lower epoch than the member's was sent before the member was given
-    something more, so it can not be about what must be given up now: it changes nothing. Within
-    one epoch a partition is granted to a member at most once, so an equal epoch is enough.
+    An acknowledgement with a lower epoch than the member's changes nothing. It was sent before the
+    member's latest grant, so it cannot refer to the current revocation. An equal epoch is
+    sufficient, because a partition is granted to a member at most once per epoch.
     """
     member = known_member(state, command.group, command.member_id)
     check_epoch(command.group, member, command.member_epoch)
@@ -166,7 +172,7 @@ def acknowledge(
 
 
 def leave(state: CoordinatorState, command: Leave) -> tuple[list[Record], Changed]:
-    """See Leave. Raises UNKNOWN_MEMBER."""
+    """Decide a Leave. Raises UNKNOWN_MEMBER."""
     member = known_member(state, command.group, command.member_id)
     draft = Draft.of_existing(state, command.group)
     _remove(draft, member, Cause.MEMBER_LEFT, command.now_ms)
@@ -174,7 +180,7 @@ def leave(state: CoordinatorState, command: Leave) -> tuple[list[Record], Change
 
 
 def expire(state: CoordinatorState, command: ExpireMember) -> tuple[list[Record], Expired]:
-    """See ExpireMember. Never refused: a timer may always be late."""
+    """Decide an ExpireMember. It is never refused, because any timer may be stale."""
     group = state.groups.get(command.group)
     member = group.members.get(command.member_id) if group is not None else None
     if group is None or member is None:
@@ -191,7 +197,7 @@ def expire(state: CoordinatorState, command: ExpireMember) -> tuple[list[Record]
 
 
 def topics_changed(state: CoordinatorState, command: TopicsChanged) -> tuple[list[Record], Changed]:
-    """See TopicsChanged. Raises UNKNOWN_GROUP, STALE_CATALOG, TOO_MANY_*."""
+    """Decide a TopicsChanged. Raises UNKNOWN_GROUP, STALE_CATALOG or TOO_MANY_*."""
     draft = Draft.of_existing(state, command.group)
     before = draft.group.topics
     if take_catalog(draft, command.catalog) and not draft.group.protocol_type:

@@ -1,4 +1,4 @@
-"""Committed offsets: who may move them, and when they are deleted."""
+"""Decides the commands that commit, reset, delete and expire offsets, and that delete groups."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ from consumer_groups.types import NO_EPOCH, Epoch, PartitionNumber, TopicPartiti
 
 
 def commit(state: CoordinatorState, command: CommitOffsets) -> tuple[list[Record], OffsetsStored]:
-    """See CommitOffsets.
+    """Decide a CommitOffsets.
 
-    A commit counts when the member owns the partition (to read, or still to give up) since an
-    epoch that is not above the one it claims.
+    A commit is accepted if the member owns each partition (assigned or revoking) through a grant
+    whose epoch is not above the epoch that the member claims.
 
-    Raises UNKNOWN_MEMBER, STALE_MEMBER_EPOCH (with the partitions it is about), UNKNOWN_TOPIC,
-    OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, INVALID_REQUEST, TOO_MANY_*.
+    Raises UNKNOWN_MEMBER, STALE_MEMBER_EPOCH (with the affected partitions), UNKNOWN_TOPIC,
+    OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, INVALID_REQUEST or TOO_MANY_*.
     """
     offsets = checked_offsets(command.offsets)
     member = known_member(state, command.group, command.member_id)
@@ -67,7 +67,7 @@ def _may_commit(member: Member, partition: TopicPartition, epoch: Epoch) -> bool
     if granted is None:
         granted = member.revoking.get(partition)
     if member.poller is not None and granted is not None:
-        # After a reset it reads on under the former grant, until the partition is offered anew.
+        # After a reset, the member reads under its old grant until the partition is offered again.
         return granted <= member.poller.since.get(partition, NO_EPOCH) <= epoch
     return granted is not None and granted <= epoch
 
@@ -96,9 +96,11 @@ def _fenced(
 def commit_classic(
     state: CoordinatorState, command: ClassicCommit
 ) -> tuple[list[Record], OffsetsStored]:
-    """See ClassicCommit. It counts while members are joining: they commit what they give up.
+    """Decide a ClassicCommit.
 
-    Raises as `in_generation`, REBALANCE_IN_PROGRESS, and what `store` raises for bad offsets.
+    It is accepted while the group is JOINING, because members then commit the partitions that they
+    release. Raises REBALANCE_IN_PROGRESS, the errors of `in_generation`, and those of `store` for
+    invalid offsets.
     """
     offsets, group = checked_offsets(command.offsets), in_generation(state, command.caller)
     if classic_phase(group) is ClassicPhase.SYNCING:
@@ -111,8 +113,11 @@ def commit_classic(
 
 
 def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record], OffsetsStored]:
-    """See StoreOffsets. Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG,
-    INVALID_GROUP_NAME, and what `commit` raises for bad offsets."""
+    """Decide a StoreOffsets.
+
+    Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, INVALID_GROUP_NAME, and
+    the errors of `commit` for invalid offsets.
+    """
     check_group_name(command.group)
     offsets = checked_offsets(command.offsets)
     draft = Draft.of_any(state, command.group, command.now_ms, command.catalog, command.user)
@@ -125,15 +130,15 @@ def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record],
 
 
 def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record], Changed]:
-    """See ResetOffsets.
+    """Decide a ResetOffsets.
 
-    A partition that is owned is fenced: its owner loses it and regains it under a new epoch, at
-    the new offset, in the same decision (or as soon as it has acknowledged other revocations).
-    A commit that is on its way is refused by its epoch. Classic members can not be fenced so:
-    with them it raises GROUP_NOT_EMPTY.
+    A partition that has an owner is fenced. The owner loses it, and regains it under a new epoch at
+    the new offset. That happens in the same decision, or as soon as the owner has acknowledged its
+    other revocations. A commit that is in flight is refused because of its epoch. Classic members
+    cannot be fenced in this way, so a group that has any raises GROUP_NOT_EMPTY.
 
-    Raises UNKNOWN_GROUP, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, and what `commit`
-    raises for bad offsets.
+    Raises UNKNOWN_GROUP, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, and the errors of
+    `commit` for invalid offsets.
     """
     offsets = checked_offsets(command.offsets)
     partitions = [p for p, *_ in offsets]
@@ -163,8 +168,11 @@ def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record],
 def delete_offsets(
     state: CoordinatorState, command: DeleteOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
-    """See DeleteOffsets. Raises UNKNOWN_GROUP, GROUP_SUBSCRIBED, INVALID_REQUEST,
-    TOO_MANY_PARTITIONS; GROUP_NOT_EMPTY when it is not known what a classic member reads."""
+    """Decide a DeleteOffsets.
+
+    Raises UNKNOWN_GROUP, GROUP_SUBSCRIBED, INVALID_REQUEST or TOO_MANY_PARTITIONS. Raises
+    GROUP_NOT_EMPTY if the topics of some classic member are unknown.
+    """
     partitions = sorted(command.partitions)
     check_partitions(partitions)
     draft = Draft.of_existing(state, command.group)
@@ -189,7 +197,7 @@ def delete_offsets(
 def expire_offsets(
     state: CoordinatorState, command: ExpireOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
-    """See ExpireOffsets. Raises UNKNOWN_GROUP."""
+    """Decide an ExpireOffsets. Raises UNKNOWN_GROUP."""
     draft = Draft.of_existing(state, command.group)
     group = draft.group
     due_ms = command.now_ms - command.retention_ms
@@ -212,7 +220,7 @@ def expire_offsets(
 def delete_group(
     state: CoordinatorState, command: DeleteGroup
 ) -> tuple[list[Record], OffsetsRemoved]:
-    """See DeleteGroup. Raises UNKNOWN_GROUP, GROUP_NOT_EMPTY."""
+    """Decide a DeleteGroup. Raises UNKNOWN_GROUP or GROUP_NOT_EMPTY."""
     group = known_group(state, command.group)
     _check_empty(group)
     removed = OffsetsRemoved(group.name, group.commit_count, group_deleted=True)

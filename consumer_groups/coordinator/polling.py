@@ -1,22 +1,24 @@
-"""Members that poll, as Kafka's consumers do (KIP-848). The group treats them as any other.
+"""Supports members that poll with heartbeats, as Kafka's KIP-848 consumers do.
 
-Such a member acknowledges nothing by name: it reports the last assignment that it has finished taking
-over. A partition is missing there both before it is taken and after it is given up. So the coordinator
-follows each partition that it tells of:
+The group treats such a member like any other. However, it does not acknowledge individual
+partitions. It only reports the last assignment that it has finished applying. A partition is absent
+from that report both before the member takes it and after the member releases it. The coordinator
+therefore tracks a state for each partition that it has sent to the member:
 
 | from | to | when |
 |---|---|---|
-| - | offered | it is granted, and nothing is withdrawn: clients know topics by name, which may be reused |
+| - | offered | it is granted and no partition is withdrawn (clients identify topics by name, and names may be reused) |
 | offered | taken | it is reported |
-| taken | offered | it is not reported: the client has lost sight of the topic |
-| taken | withdrawn | it is revoked, or was fenced |
+| taken | offered | it is not reported, because the client has lost track of the topic |
+| taken | withdrawn | it is revoked or was fenced |
 | withdrawn | - | it is not reported |
-| any | withdrawn | the member joins again; to show the new epoch is report enough then |
+| any | withdrawn | the member joins again; sending the new epoch then counts as the report |
 
-Every change makes a new epoch, and a report counts for a partition only from the epoch of its last change.
+Every change creates a new epoch. A report applies to a partition only if its epoch is at least that
+of the partition's last change.
 
-Invariant: all that the member may be reading is offered, taken or withdrawn. Only other partitions are
-acknowledged for it.
+Invariant: every partition that the member may be reading is offered, taken or withdrawn. The
+coordinator acknowledges only other partitions on the member's behalf.
 """
 
 from __future__ import annotations
@@ -34,11 +36,14 @@ from consumer_groups.responses import Polled
 from consumer_groups.types import NO_EPOCH, Epoch, Poller
 
 _NEXT = Epoch(-1)
-"""Stands for the new epoch until the decision knows it."""
+"""A placeholder for the new epoch, which is not known until the end of the decision."""
 
 
 def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
-    """See Poll. Raises as Join; after STALE_MEMBER_EPOCH the member drops all, and joins again."""
+    """Decide a Poll. Raises the errors of a Join.
+
+    After STALE_MEMBER_EPOCH, the member drops all its partitions and joins again.
+    """
     name, member_id = command.group, command.member.member_id
     before = _known(state, command)
     join = Join(
@@ -97,12 +102,12 @@ def _known(state: CoordinatorState, command: Poll) -> Poller:
 
 
 def _reported(poller: Poller, command: Poll) -> Poller:
-    """After what the member says."""
+    """Return the poller's state after applying the member's report."""
     epoch, owned = command.member_epoch, command.owned
     if command.away:
         return poller if poller.away else Poller(poller.subscription, away=True)
     if epoch == NO_EPOCH:
-        # This may be a late copy of an earlier request, and the member be reading.
+        # This may be a delayed duplicate of an earlier request, so the member may still be reading.
         told = (*poller.offered, *poller.taken, *poller.withdrawn)
         return Poller(command.subscription, withdrawn=dict.fromkeys(told, _NEXT))
     offered, taken, since = dict(poller.offered), dict(poller.taken), dict(poller.since)
@@ -129,7 +134,10 @@ def _reported(poller: Poller, command: Poll) -> Poller:
 
 
 def _check_offers(group: Group, member: Member, poller: Poller) -> None:
-    """A client may never report a partition of a topic that it no longer looks up."""
+    """Raise STALE_MEMBER_EPOCH if an offered partition's topic was deleted or unsubscribed.
+
+    The client no longer looks that topic up, so it might never report the partition.
+    """
     names = set(member.info.subscription.topics)
     for partition in poller.offered:
         view = group.topics.get(partition.topic_id)
@@ -142,7 +150,7 @@ def _check_offers(group: Group, member: Member, poller: Poller) -> None:
 
 
 def _advanced(member: Member, poller: Poller) -> Poller:
-    """One step towards what the member owns."""
+    """Return the poller's state moved one step towards the partitions that the member owns."""
     owned = member.owned
     lost = {p: _NEXT for p in poller.taken if p not in owned or owned[p] > poller.since[p]}
     if lost or poller.withdrawn:
@@ -153,7 +161,11 @@ def _advanced(member: Member, poller: Poller) -> Poller:
 
 
 def _at(poller: Poller, epoch: Epoch, shown: Epoch) -> Poller:
-    """At its new epoch. Who has joined again or gone away has none of its earlier ones."""
+    """Return the poller's state at its new epoch, with every `_NEXT` replaced by that epoch.
+
+    `shown` is the epoch that the member sent, and becomes the oldest valid one. It is 0 if the
+    member has rejoined or is away, which invalidates all its earlier epochs.
+    """
     since, offered, taken, withdrawn = (
         {p: epoch if changed == _NEXT else changed for p, changed in each.items()}
         for each in (poller.since, poller.offered, poller.taken, poller.withdrawn)

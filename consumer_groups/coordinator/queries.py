@@ -1,7 +1,6 @@
-"""Questions about groups: what a heartbeat asks, what operators ask, what the caller's timers need.
+"""Read-only queries on the coordinator's state, for heartbeats, operators and the caller's timers.
 
-They read a state and write nothing. The caller answers them from the committed state, and only
-while it provably leads.
+The caller must run them on the committed state, and only while its leadership is confirmed.
 """
 
 from __future__ import annotations
@@ -34,18 +33,21 @@ from consumer_groups.types import (
 
 
 class MemberPhase(Enum):
-    """Where a member is on the way to its target. Derived, not stored. The numbers are the wire's."""
+    """A member's progress towards its target. It is derived, not stored.
+
+    The values are the numbers of the protobuf enum.
+    """
 
     STABLE = 1
-    """It owns its target."""
+    """The member owns its target."""
     REVOKING = 2
-    """It has something to give up, and is given nothing meanwhile; or its classic group awaits it."""
+    """The member must release partitions before it gets others, or its classic group awaits it."""
     WAITING = 3
-    """Others have yet to give up what it shall own."""
+    """Other members have yet to release partitions of this member's target."""
 
 
 class GroupPhase(Enum):
-    """What a group is doing. Derived, not stored. The numbers are the wire's."""
+    """The state of a group. It is derived, not stored. The values match the protobuf enum."""
 
     EMPTY = 1
     STABLE = 2
@@ -54,16 +56,16 @@ class GroupPhase(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """Answer to a heartbeat."""
+    """The response to a heartbeat."""
 
     member_epoch: Epoch
     current: bool
-    """False: the member has not seen its newest assignment; push it."""
+    """Whether the member is up to date. If it is not, the caller must push its assignment."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberDescription:
-    """A member for an operator."""
+    """The details of a member that are shown to operators."""
 
     info: MemberInfo
     phase: MemberPhase
@@ -73,32 +75,35 @@ class MemberDescription:
     revoking: tuple[TopicPartition, ...]
     target: tuple[TopicPartition, ...]
     missing_topics: tuple[str, ...]
-    """It subscribes to these names, and there are no such topics."""
+    """The subscribed topic names for which no topic exists."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupDescription:
-    """A group for an operator. Lag is for the caller to add: it knows the ends of the logs."""
+    """The details of a group that are shown to operators.
+
+    The caller adds the lag, because only it knows the ends of the logs.
+    """
 
     name: GroupName
     phase: GroupPhase
     epoch: Epoch
     assignor: str
     members: tuple[MemberDescription, ...]
-    """In the order in which they joined."""
+    """The members, in the order in which they joined."""
     topics: tuple[TopicView, ...]
     commits: tuple[tuple[TopicPartition, Commit], ...]
     unowned: tuple[TopicPartition, ...]
-    """Subscribed, and nobody owns them."""
+    """The subscribed partitions that have no owner."""
     rebalances: tuple[Rebalance, ...]
-    """The newest last."""
+    """The recent rebalances, oldest first."""
     empty_since_ms: int
     protocol_type: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupListing:
-    """A group in a list."""
+    """The summary of a group in a list of groups."""
 
     name: GroupName
     phase: GroupPhase
@@ -116,11 +121,13 @@ def heartbeat(
     member_epoch: Epoch,
     assigned_count: int,
 ) -> Heartbeat:
-    """Is the member still one, and is there news? Raises UNKNOWN_MEMBER, STALE_MEMBER_EPOCH.
+    """Check that the member is still in the group, and return whether it is up to date.
 
-    `assigned_count` is how many partitions the member was assigned, as far as it has seen. Within
-    one epoch a member with nothing to give up is only ever given more, so epoch and count together
-    tell whether it has seen everything.
+    `assigned_count` is the number of partitions in the last assignment that the member saw. Within
+    one epoch, a member with nothing to release can only gain partitions. The epoch and the count
+    together therefore show whether it has seen everything.
+
+    Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
     """
     member = known_member(state, name, member_id)
     check_epoch(name, member, member_epoch)
@@ -129,7 +136,7 @@ def heartbeat(
 
 
 def assignment(state: CoordinatorState, name: GroupName, member_id: MemberId) -> MemberAssignment:
-    """What the member owns now. Raises UNKNOWN_MEMBER."""
+    """Return the member's current assignment. Raises UNKNOWN_MEMBER."""
     known_member(state, name, member_id)
     return assignment_of(state.groups[name], member_id)
 
@@ -137,8 +144,10 @@ def assignment(state: CoordinatorState, name: GroupName, member_id: MemberId) ->
 def committed(
     state: CoordinatorState, name: GroupName, partitions: Iterable[TopicPartition] | None = None
 ) -> dict[TopicPartition, Commit]:
-    """What is committed of these partitions, or of all; those without are left out. Raises
-    UNKNOWN_GROUP."""
+    """Return the committed offsets of these partitions, or of all partitions if None is given.
+
+    Partitions without a committed offset are left out. Raises UNKNOWN_GROUP.
+    """
     group = known_group(state, name)
     if partitions is None:
         return dict(_commits(group))
@@ -151,8 +160,12 @@ def due_from_start(
     partitions: Iterable[TopicPartition],
     catalog: TopicCatalog,
 ) -> tuple[TopicPartition, ...]:
-    """Of these, by whoever reads them, those without a committed offset that are younger than the group. One
-    that the catalog does not know yet is. So is one that was reset to its start. Raises UNKNOWN_GROUP."""
+    """Return those of the partitions that any reader in the group must read from their start.
+
+    These are the partitions that were reset to their start, and those that have no committed offset
+    and were created after the group. A partition that the catalog does not know yet counts as
+    created after the group. Raises UNKNOWN_GROUP.
+    """
     group = known_group(state, name)
     since = group.younger_from
     return tuple(
@@ -168,14 +181,14 @@ def due_from_start(
 
 
 def phase_of(member: Member) -> MemberPhase:
-    """See MemberPhase."""
+    """Return the phase of a member."""
     if member.revoking or member.awaited:
         return MemberPhase.REVOKING
     return MemberPhase.STABLE if member.stable else MemberPhase.WAITING
 
 
 def group_phase(group: Group) -> GroupPhase:
-    """See GroupPhase."""
+    """Return the phase of a group."""
     if not group.members:
         return GroupPhase.EMPTY
     stable = all(member.stable for member in group.members.values())
@@ -183,8 +196,11 @@ def group_phase(group: Group) -> GroupPhase:
 
 
 def unowned(group: Group) -> tuple[TopicPartition, ...]:
-    """Partitions that somebody subscribes to and nobody owns. For longer than the rebalance
-    timeouts allow, that is an alarm. A classic group's assignor may leave out what it likes."""
+    """Return the subscribed partitions that have no owner.
+
+    It is an alarm if a partition stays unowned for longer than the rebalance timeouts allow. The
+    result is empty for a classic group, whose assignor may leave out any partition.
+    """
     if group.protocol_type:
         return ()
     owned = sum(p.topic_id in group.topics for p in group.owners)
@@ -199,7 +215,7 @@ def unowned(group: Group) -> tuple[TopicPartition, ...]:
 
 
 def list_groups(state: CoordinatorState) -> tuple[GroupListing, ...]:
-    """All, by name."""
+    """Return a summary of every group, sorted by name."""
     return tuple(
         GroupListing(
             name,
@@ -215,7 +231,7 @@ def list_groups(state: CoordinatorState) -> tuple[GroupListing, ...]:
 
 
 def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
-    """All about a group. Raises UNKNOWN_GROUP."""
+    """Return the details of a group. Raises UNKNOWN_GROUP."""
     group = known_group(state, name)
     names = {view.name for view in group.topics.values()}
     return GroupDescription(
@@ -247,7 +263,7 @@ def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
 
 
 def readers(group: Group, topic_id: TopicId) -> tuple[MemberId, ...]:
-    """Members that subscribe to a topic, in the order in which they joined."""
+    """Return the members that subscribe to a topic, in the order in which they joined."""
     found = subscribers(group, group.in_order())
     return tuple(subscriber.member_id for subscriber in found if topic_id in subscriber.topics)
 
@@ -255,11 +271,11 @@ def readers(group: Group, topic_id: TopicId) -> tuple[MemberId, ...]:
 def groups_to_refresh(
     state: CoordinatorState, after: TopicCatalog, before: TopicCatalog | None = None
 ) -> tuple[GroupName, ...]:
-    """Groups that need a TopicsChanged command, by name.
+    """Return the sorted names of the groups that need a TopicsChanged command.
 
-    Only topics that differ between the two catalogs are looked at; without `before` (a new leader
-    does not know what its predecessor saw) all of them. May name a group for which nothing
-    changes, never leaves one out.
+    Only the topics that differ between the two catalogs are examined. A new leader does not know
+    what its predecessor saw, so it omits `before`, and all topics are examined. The result may
+    include unaffected groups, but never omits an affected one.
     """
     earlier = before.by_name if before is not None else {}
     changed = {

@@ -1,7 +1,7 @@
-"""What records mean.
+"""Applies records to the coordinator's state.
 
-Invariant: total. Any record that a decision once produced is taken in any state; one about a group
-or member that is not there changes nothing.
+Invariant: replay is total. Any record that a decision has ever produced can be applied to any
+state. A record about an unknown group or member changes nothing.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ from consumer_groups.types import (
 
 
 def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
-    """The state after a record."""
+    """Return the state after a record."""
     group = state.groups.get(record.group)
     match record:
         case GroupCreated() if group is None:
@@ -76,8 +76,11 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
 
 
 def replay_all(state: CoordinatorState, records: Iterable[Record]) -> CoordinatorState:
-    """As `replay` for each in turn; but the commits of a group between two other records copy its
-    committed offsets once, not once each."""
+    """Return the state after all the records, as if `replay` were called for each.
+
+    In a run of consecutive commits, each group's offsets are copied once instead of once per
+    commit.
+    """
     commits: dict[GroupName, list[OffsetsCommitted]] = {}
     for record in records:
         if isinstance(record, OffsetsCommitted):
@@ -113,7 +116,7 @@ def _with_group(state: CoordinatorState, before: Group, after: Group) -> Coordin
 
 
 def created(record: GroupCreated) -> Group:
-    """The group that a record makes."""
+    """Return the new group that a GroupCreated record describes."""
     return Group(
         record.group,
         record.epoch,
@@ -125,7 +128,7 @@ def created(record: GroupCreated) -> Group:
 
 
 def changed(group: Group, record: Record) -> Group:
-    """The group after a record about it."""
+    """Return the group after applying a record to it."""
     match record:
         case OffsetsCommitted():
             return _committed(group, [record])

@@ -1,16 +1,19 @@
-"""What the groups of one coordinator are at one offset of its log.
+"""The state of all groups of one coordinator, at one offset of its log.
 
-Values are frozen; a change makes a new one that shares all it did not touch. Groups lie in buckets,
-so that a commit copies some 40 entries and not 10,000.
+All values are immutable. A change creates a new value that shares the unchanged parts. Groups are
+stored in hash buckets, so a commit copies about 40 entries instead of 10,000.
 
-Invariant: a partition of a group has at most one owner; `owners` is the inverse of what all
-members own, `wanted_by` of their targets, `instances` of their instance ids.
-Invariant: a member owns a partition either to read (`owned`) or to give up (`revoking`).
-Invariant: what a member reads is in its target; a member with something to give up is given
-nothing; a free partition in the target of a member with nothing to give up is granted to it in the
-same decision.
-Invariant: granted epoch <= member epoch <= target epoch = group epoch while there are members.
-A classic group has no targets and grants; its invariants are in `classic`.
+Invariants:
+
+- A partition has at most one owner in a group. `owners` is the inverse of the members' owned
+  partitions, `wanted_by` of their targets, and `instances` of their instance ids.
+- A member's partition is either assigned for reading (`owned`) or being revoked (`revoking`).
+- A member reads only partitions of its target.
+- A member that has partitions to release is granted nothing. For any other member, a free partition
+  of its target is granted in the same decision.
+- While the group has members, grant epoch <= member epoch <= target epoch = group epoch.
+
+A classic group has no targets and no grants. `classic` states its invariants.
 """
 
 from __future__ import annotations
@@ -51,39 +54,42 @@ class Member:
 
     info: MemberInfo
     joined_epoch: Epoch
-    """Its place in the order of members."""
+    """The epoch that determines the member's position in the join order."""
     joined_at_ms: int
     epoch: Epoch = NO_EPOCH
     """The epoch at which its ownership last changed by a grant or by the end of a revocation."""
     target: tuple[TopicPartition, ...] = ()
-    """What it shall own, ascending."""
+    """The partitions that the member should own, sorted."""
     owned: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
-    """What it may read, with the epoch of the grant."""
+    """The partitions that the member may read, each with the epoch of its grant."""
     revoking: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
-    """What it was asked to give up and may still commit."""
+    """The partitions that the member was asked to release, and for which it may still commit."""
     poller: Poller | None = None
-    """None: it has a stream."""
+    """The state of a member that polls, or None for a member that has a stream."""
     protocols: tuple[str, ...] = ()
-    """This and the rest are a classic member's: see ProtocolsOffered and ClassicAssignment."""
+    """This and the following fields are for classic members only.
+
+    See ProtocolsOffered and ClassicAssignment.
+    """
     metadata: tuple[bytes, ...] = ()
     assignment: bytes = b""
     assigned: tuple[TopicPartition, ...] = ()
     awaited: bool = False
-    """The group waits for it to join or, as its leader, to assign."""
+    """Whether the classic group waits for this member to join or, as its leader, to assign."""
 
     def metadata_of(self, protocol: str) -> bytes:
-        """Of one that it offers."""
+        """Return the member's metadata for a protocol that it offers."""
         return self.metadata[self.protocols.index(protocol)]
 
     @property
     def stable(self) -> bool:
-        """It owns its target and nothing else."""
+        """Whether the member owns its whole target and nothing else, and is not awaited."""
         return not self.awaited and not self.revoking and len(self.owned) == len(self.target)
 
 
 @dataclass(frozen=True, slots=True)
 class Rebalance:
-    """Why the group's epoch moved."""
+    """One advance of the group epoch, with its cause."""
 
     epoch: Epoch
     cause: Cause
@@ -100,13 +106,13 @@ class Group:
     epoch: Epoch
     target_epoch: Epoch
     assignor: str = ""
-    """That made the target, or the protocol of a classic generation; empty: none yet."""
+    """The assignor that computed the target, or a classic generation's protocol. Empty at first."""
     catalog_version: int = 0
     """Highest version of the catalog that the group was resolved against."""
     topics: Mapping[TopicId, TopicView] = field(default_factory=dict)
-    """All that members subscribe to."""
+    """All topics that the members subscribe to."""
     patterns: Mapping[str, tuple[TopicId, ...]] = field(default_factory=dict)
-    """What the members' patterns match."""
+    """The topics that each of the members' patterns matches."""
     members: Mapping[MemberId, Member] = field(default_factory=dict)
     instances: Mapping[InstanceId, MemberId] = field(default_factory=dict)
     wanted_by: Mapping[TopicPartition, MemberId] = field(default_factory=dict)
@@ -114,28 +120,33 @@ class Group:
     commits: Mapping[TopicId, Mapping[PartitionNumber, Commit]] = field(default_factory=dict)
     commit_count: int = 0
     rebalances: tuple[Rebalance, ...] = ()
-    """The newest last; at most RECENT_REBALANCES_MAX."""
+    """The last RECENT_REBALANCES_MAX rebalances, oldest first."""
     empty_since_ms: int = 0
-    """When the last member went, or the group was made; 0 while it has members."""
+    """When the last member left or the group was created. It is 0 while the group has members."""
     younger_from: PartitionSerial = NO_SERIAL
-    """Partitions with this serial or a later one were made after the group began. 0: it was made by
-    a version that did not say, and has not been looked at since."""
+    """Partitions with this serial or a higher one were created after the group.
+
+    It is 0 if an older version created the group and its topics have not been resolved since.
+    """
     protocol_type: str = ""
-    """Of a classic group; it stays one until another kind of member joins. Empty: it is none."""
+    """The protocol type of a classic group, or empty for any other group.
+
+    A group stays classic until a member of another kind joins.
+    """
     leader: MemberId = NOBODY
-    """Of a classic generation; nobody while members are joining."""
+    """The leader of the current classic generation, or NOBODY while members are joining."""
     creator: str = ""
     """The user whose call created the group. The group counts against that user's share of the
     coordinator's limits. It is empty without a login, and for groups of an older release."""
 
     @property
     def classic_bytes(self) -> int:
-        """Of its members' metadata and assignments."""
+        """The total size of the classic members' metadata and assignments."""
         members = self.members.values() if self.protocol_type else ()
         return sum(map(len, chain([m.assignment for m in members], *[m.metadata for m in members])))
 
     def commit_of(self, partition: TopicPartition) -> Commit | None:
-        """What was committed last."""
+        """Return the partition's last commit, or None."""
         commits = self.commits.get(partition[0])
         return commits.get(partition[1]) if commits is not None else None
 
@@ -145,22 +156,22 @@ class Group:
         return None if commit is None or commit.negative_offset else commit
 
     def is_reset_to_start(self, partition: TopicPartition) -> bool:
-        """The last commit says that the partition shall be read from its start."""
+        """Return whether the last commit says that the partition must be read from its start."""
         commit = self.commit_of(partition)
         return commit is not None and commit.negative_offset == FROM_START
 
     def is_younger(self, partition: TopicPartition) -> bool:
-        """The partition, of a topic that members subscribe to, was made after the group began."""
+        """Return whether the partition is of a subscribed topic and was created after the group."""
         view = self.topics.get(partition[0])
         return view is not None and partition[1] >= view.partition_count - view.younger_count
 
     def in_order(self) -> list[Member]:
-        """Members in the order in which they joined."""
+        """Return the members in the order in which they joined."""
         return sorted(self.members.values(), key=lambda m: (m.joined_epoch, m.info.member_id))
 
 
 class Groups(Mapping[GroupName, Group]):
-    """Groups by name: a mapping that is changed by making another."""
+    """An immutable mapping of names to groups. `put` and `without` return changed copies."""
 
     __slots__ = ("_buckets", "_size")
 
@@ -174,7 +185,7 @@ class Groups(Mapping[GroupName, Group]):
 
     @classmethod
     def of(cls, groups: Iterable[Group]) -> Groups:
-        """From its groups, each name once."""
+        """Build the mapping from groups with distinct names."""
         buckets: tuple[dict[GroupName, Group], ...] = tuple({} for _ in range(BUCKETS))
         for group in groups:
             buckets[_bucket(group.name)][group.name] = group
@@ -191,14 +202,14 @@ class Groups(Mapping[GroupName, Group]):
         return self._size
 
     def put(self, group: Group) -> Groups:
-        """With this group, new or instead of the one of its name."""
+        """Return a copy in which this group is added, or replaces the group of the same name."""
         place = _bucket(group.name)
         bucket = dict(self._buckets[place])
         bucket[group.name] = group
         return self._changed(place, bucket)
 
     def without(self, name: GroupName) -> Groups:
-        """Without the group of this name."""
+        """Return a copy without the named group."""
         place = _bucket(name)
         bucket = {key: group for key, group in self._buckets[place].items() if key != name}
         return self._changed(place, bucket)
@@ -232,18 +243,20 @@ def with_holding(holdings: Mapping[str, Holding], user: str, more: Holding) -> d
 
 @dataclass(frozen=True, slots=True)
 class CoordinatorState:
-    """Everything."""
+    """The whole replicated state of one coordinator."""
 
     groups: Groups = field(default_factory=Groups)
     epoch_floor: Epoch = NO_EPOCH
-    """Highest epoch of any deleted group: new groups begin there, so that a member of a group that
-    was deleted and made again is fenced by its epoch."""
+    """The highest epoch of any deleted group.
+
+    New groups begin at this epoch, so a member of a deleted and recreated group is fenced.
+    """
     commit_count: int = 0
-    """Committed offsets of all groups."""
+    """The number of committed offsets of all groups."""
     classic_bytes: int = 0
-    """Of all groups."""
+    """The sum of `Group.classic_bytes` over all groups."""
     holdings: Mapping[str, Holding] = field(default_factory=dict)
-    """By the creators of the groups."""
+    """How much of the limits the groups of each creator use."""
 
     def held_by(self, user: str) -> Holding:
         """Return what the groups that this user created take."""

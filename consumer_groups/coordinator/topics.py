@@ -1,8 +1,8 @@
-"""From subscriptions to topics: what names and patterns come to in a version of the catalog.
+"""Resolves the names and patterns of subscriptions to topics, using one version of the catalog.
 
-Invariant: a group never goes back to an older version of the catalog. A coordinator that has just
-moved to a node whose metadata lags is refused (STALE_CATALOG) until it has caught up; otherwise it
-would take new topics for deleted ones, and delete their committed offsets.
+Invariant: a group never returns to an older version of the catalog. If a coordinator has moved to a
+node whose metadata lags, its commands are refused (STALE_CATALOG) until the node has caught up.
+Otherwise it would mistake new topics for deleted ones, and delete their committed offsets.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from consumer_groups.types import (
 
 
 def check_catalog(group: Group, catalog: TopicCatalog) -> None:
-    """Raises STALE_CATALOG."""
+    """Raise STALE_CATALOG if the catalog is older than one that the group has already seen."""
     if catalog.version < group.catalog_version:
         raise GroupError(
             Reason.STALE_CATALOG,
@@ -50,8 +50,7 @@ def check_catalog(group: Group, catalog: TopicCatalog) -> None:
 def check_topics_exist(
     subscription: Subscription, before: Subscription, catalog: TopicCatalog
 ) -> None:
-    """Topics that are newly named must exist; one may well be deleted later. Raises
-    UNKNOWN_TOPIC."""
+    """Raise UNKNOWN_TOPIC unless the newly subscribed topics exist. They may be deleted later."""
     for name in subscription.topics:
         if name not in catalog.by_name and name not in before.topics:
             raise GroupError(
@@ -63,9 +62,9 @@ def check_topics_exist(
 
 
 def resolve(draft: Draft, catalog: TopicCatalog) -> bool:
-    """Look all subscriptions up; true when the topics changed.
+    """Resolve all subscriptions, and return whether the group's topics changed.
 
-    Raises STALE_CATALOG, INVALID_PATTERN, TOO_MANY_PATTERNS, TOO_MANY_TOPICS,
+    Raises STALE_CATALOG, INVALID_PATTERN, TOO_MANY_PATTERNS, TOO_MANY_TOPICS or
     TOO_MANY_PARTITIONS.
     """
     check_catalog(draft.group, catalog)
@@ -100,7 +99,7 @@ def resolve(draft: Draft, catalog: TopicCatalog) -> bool:
 
 
 def narrow(draft: Draft) -> None:
-    """Drop topics and patterns that no member wants any more."""
+    """Drop the topics and patterns that no member subscribes to any longer."""
     group = draft.group
     names, patterns = _wanted(group)
     matches = {p: ids for p, ids in group.patterns.items() if p in patterns}
@@ -115,10 +114,10 @@ def narrow(draft: Draft) -> None:
 
 
 def take_catalog(draft: Draft, catalog: TopicCatalog) -> bool:
-    """Bring the group to a version of the catalog; true when the members' topics changed.
+    """Update the group to this version of the catalog, and return whether its topics changed.
 
-    Partitions of deleted topics are fenced at once: nobody waits for them to be given up, as
-    nobody will own them again. Their committed offsets are deleted.
+    The partitions of deleted topics are fenced immediately, without waiting for a revocation,
+    because they will never have another owner. Their committed offsets are deleted.
     """
     changed = resolve(draft, catalog)
     group = draft.group
@@ -137,7 +136,7 @@ def take_catalog(draft: Draft, catalog: TopicCatalog) -> bool:
 
 
 def _wanted(group: Group) -> tuple[dict[str, None], list[str]]:
-    """Names and patterns of all members."""
+    """Return the topic names and the patterns in all members' subscriptions."""
     subscriptions = dict.fromkeys(member.info.subscription for member in group.members.values())
     names = {name: None for subscription in subscriptions for name in subscription.topics}
     patterns = dict.fromkeys(s.pattern for s in subscriptions if s.pattern)
@@ -152,8 +151,11 @@ def _matching(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
 
 
 def _began(group: Group, catalog: TopicCatalog) -> PartitionSerial:
-    """Of a group that an older version made: what its topics got since it last looked at them is
-    younger for certain; all before that counts as old, as it did."""
+    """Return `younger_from` for a group that an older version created without it.
+
+    Partitions that were added since the group last resolved its topics are certainly newer than the
+    group. All earlier partitions count as older, as they did in that version.
+    """
     added = [
         serials[view.partition_count]
         for topic_id, view in group.topics.items()
@@ -163,7 +165,7 @@ def _began(group: Group, catalog: TopicCatalog) -> PartitionSerial:
 
 
 def _seen_by(group: Group, catalog: TopicCatalog, topic_id: TopicId) -> TopicView:
-    """The topic, with how much of it is younger than the group."""
+    """Return the topic's view, with the number of its partitions that are newer than the group."""
     view = catalog.by_id[topic_id]
     if not group.younger_from:
         return view

@@ -1,10 +1,11 @@
-r"""Patterns of topic names: a small regular language, matched in linear time.
+r"""Topic name patterns: a small subset of regular expressions that is matched in linear time.
 
-A pattern comes from a client and is evaluated by the coordinator against every topic name, so it
-must not be able to stall it. Python's `re` backtracks: `(a+)+b` takes exponential time on a name
-of 40 letters. Here a pattern becomes an automaton without backtracking (Thompson 1968; the idea of
-RE2): a name of n characters costs at most n steps, each over at most PATTERN_STATES_MAX states,
-and mostly one dictionary look-up. Text, nesting and automaton are bounded.
+A client supplies the pattern, and the coordinator evaluates it against every topic name, so a
+pattern must not be able to stall the coordinator. Python's `re` backtracks: `(a+)+b` takes
+exponential time on a name of 40 letters. This package instead compiles a pattern to an automaton
+that never backtracks (Thompson 1968, as in RE2). A name of n characters costs at most n steps. Each
+step visits at most PATTERN_STATES_MAX states, and is usually a single dictionary lookup. The
+length, nesting depth and automaton size of a pattern are limited.
 
 | form | matches |
 |---|---|
@@ -15,11 +16,11 @@ and mostly one dictionary look-up. Text, nesting and automaton are bounded.
 | [a-z_], [^0-9] | one of these; one that is none of these |
 | xy, x\|y, (x), (?:x) | one after the other; either; a group |
 | x*, x+, x? | any number; at least one; at most one |
-| x{3}, x{2,}, x{2,5} | so many |
+| x{3}, x{2,}, x{2,5} | exactly 3; at least 2; 2 to 5 |
 
-A pattern matches a whole name. `^` at its begin and `$` at its end are allowed and mean nothing
-more. Everything else (look-around, back references, lazy or possessive repetition, flags) is
-refused, and so is a character that no topic name can have.
+A pattern must match the whole name. A leading `^` and a trailing `$` are allowed and have no
+effect. All other syntax (look-around, back references, lazy or possessive repetition, flags) is
+refused, and so is any character that cannot occur in a topic name.
 """
 
 from consumer_groups.patterns.matcher import Pattern, compile_pattern

@@ -1,10 +1,9 @@
-"""From a syntax tree to an automaton, and from a name to yes or no.
+"""Compiles a pattern's syntax tree to an automaton, and matches topic names against it.
 
-The automaton has states that consume a character and states that branch for free (Thompson's
-construction). Matching follows the set of all states it may be in; each set that occurs is
-remembered with its moves, so that a name mostly costs one look-up a character. At most
-PATTERN_CACHE_MAX sets are remembered; then the memory is dropped and filled anew, so a hostile
-pattern gains nothing.
+Each state of the automaton either consumes a character or branches without consuming one
+(Thompson's construction). Matching tracks the set of all possible states. Each set that occurs is
+cached with its transitions, so a name usually costs one lookup per character. The cache is cleared
+when it reaches PATTERN_CACHE_MAX sets, so a hostile pattern cannot exhaust memory.
 
 Sources: Thompson, "Regular expression search algorithm" (1968); Cox, "Regular Expression Matching
 Can Be Simple And Fast" (2007).
@@ -22,13 +21,16 @@ _DEAD = -1
 
 
 def compile_pattern(text: str) -> Pattern:
-    """A matcher. Raises INVALID_PATTERN."""
+    """Compile a pattern. Raises INVALID_PATTERN."""
     return Pattern(text, _Automaton(text).of(parse(text)))
 
 
 class _Automaton:
-    """Grows states. `consumes[i]` is what state i takes, None when it branches; `after[i]` is where
-    it goes. State 0 is the end of the match."""
+    """Builds the states of an automaton. State 0 is the accepting state.
+
+    `consumes[i]` is the set of characters that state i accepts, or None if it branches. `after[i]`
+    lists its successors.
+    """
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -37,7 +39,7 @@ class _Automaton:
         self.first = 0
 
     def of(self, node: Node) -> _Automaton:
-        """Built backwards, from the end to the first state."""
+        """Build the states for `node`, working backwards from the accepting state."""
         self.first = self._grow(node, 0)
         return self
 
@@ -54,7 +56,7 @@ class _Automaton:
         return len(self.consumes) - 1
 
     def _grow(self, node: Node, then: int) -> int:
-        """The first state of a part that goes on to `then`."""
+        """Add the states for `node`, followed by the state `then`, and return the first of them."""
         match node:
             case Characters():
                 return self._state(node.allowed, then)
@@ -82,12 +84,12 @@ class _Automaton:
             size = len(self.consumes)
             first = self._grow(node.part, first)
             if len(self.consumes) == size:
-                break  # The part is the empty text: nested repetitions of it must cost nothing.
+                break  # The part is empty, and nested repetitions of it must cost nothing.
         return first
 
 
 class Pattern:
-    """A compiled pattern. Its memory is a cache only: the answers do not depend on it."""
+    """A compiled pattern. Its only mutable state is a cache, which does not affect the results."""
 
     def __init__(self, text: str, automaton: _Automaton) -> None:
         self.text = text
@@ -96,7 +98,7 @@ class Pattern:
         self._forget()
 
     def matches(self, name: str) -> bool:
-        """Whether the whole name is matched."""
+        """Return whether the pattern matches the whole name."""
         current = 0
         for character in name:
             following = self._moves[current].get(character)
@@ -125,7 +127,11 @@ class Pattern:
         return len(self._sets) - 1
 
     def _follow(self, current: int, character: str) -> tuple[int, int]:
-        """The set after the character, and the number that `current` has afterwards."""
+        """Compute and cache the transition from the set `current` on a character.
+
+        Return the index of the next set and the index of `current`, which changes if the cache was
+        cleared.
+        """
         states = self._sets[current]
         if len(self._sets) >= PATTERN_CACHE_MAX:
             self._forget()
@@ -140,7 +146,7 @@ class Pattern:
         return following, current
 
     def _closure(self, states: tuple[int, ...] | list[int]) -> tuple[int, ...]:
-        """All states reached without a character: those that take one, and the end (0)."""
+        """Return the consuming states, and the accepting state 0, reachable without input."""
         found: dict[int, None] = {}
         pending = list(states)
         while pending:

@@ -1,4 +1,4 @@
-"""From a pattern's text to its syntax tree. The language is in the package's docstring."""
+"""Parses a pattern into a syntax tree. The package's docstring describes the language."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _DIGITS: Final = "0123456789"
 ALPHABET: Final = frozenset(_LOWER + _LOWER.upper() + _DIGITS + "._-")
 """The characters of topic names."""
 REPETITIONS_MAX: Final = 249
-"""A name is not longer."""
+"""The highest repetition count, which is the maximum length of a topic name."""
 
 _CLASSES: Final = {
     "d": frozenset(_DIGITS),
@@ -24,28 +24,28 @@ _ESCAPABLE: Final = frozenset("._-\\^$*+?()[]{}|")
 
 @dataclass(frozen=True, slots=True)
 class Characters:
-    """One character out of a set."""
+    """Matches one character of a set."""
 
     allowed: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """One part after the other; without parts, the empty text."""
+    """Matches its parts in sequence. Without parts, it matches the empty string."""
 
     parts: tuple[Node, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """Any of the branches."""
+    """Matches any one of its branches."""
 
     branches: tuple[Node, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Repeat:
-    """`least` to `most` times; `most` None: any number."""
+    """Matches `part` from `least` to `most` times. If `most` is None, there is no upper limit."""
 
     part: Node
     least: int
@@ -56,7 +56,7 @@ Node = Characters | Chain | Choice | Repeat
 
 
 def parse(text: str) -> Node:
-    """The tree of a pattern. Raises INVALID_PATTERN with the place."""
+    """Return the syntax tree of a pattern. Raises INVALID_PATTERN with the error's position."""
     if not 1 <= len(text) <= PATTERN_CHARACTERS_MAX:
         raise GroupError(
             Reason.INVALID_PATTERN,
@@ -71,7 +71,7 @@ def parse(text: str) -> Node:
 
 
 class _Parser:
-    """Recursive descent; `at` is the place in the text."""
+    """A recursive descent parser. `at` is the current position in the text."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -119,7 +119,7 @@ class _Parser:
         return Repeat(part, least, None if most < 0 else most)
 
     def _bounds(self) -> tuple[int, int]:
-        """Of {m}, {m,} or {m,n}; -1 stands for no bound. Stops at the closing brace."""
+        """Parse {m}, {m,} or {m,n} up to the closing brace. A maximum of -1 means no limit."""
         close = self._text.find("}", self.at)
         inner = self._text[self.at + 1 : close] if close >= 0 else ""
         low, comma, high = inner.partition(",")
@@ -213,7 +213,7 @@ class _Parser:
 
 
 def literal_prefixes(text: str) -> list[str]:
-    """Every name that the pattern matches begins with one of these. Raises INVALID_PATTERN."""
+    """Return prefixes such that every matching name begins with one. Raises INVALID_PATTERN."""
     return _prefixes(parse(text))
 
 

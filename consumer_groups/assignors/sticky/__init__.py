@@ -1,4 +1,4 @@
-"""Sticky and balanced: even loads first, few moves second, topics spread third."""
+"""The sticky assignor. In order of priority, it balances load, moves little, and spreads topics."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consumer_groups.types import MemberId, TopicId, TopicPartition
 
 
 class StickyAssignor:
-    """Implements Assignor."""
+    """The default Assignor. It uses a simpler algorithm when all subscriptions are the same."""
 
     name: ClassVar[str] = "sticky"
 

@@ -1,17 +1,18 @@
-"""Sticky assignment of members whose subscriptions differ.
+"""Sticky assignment for members whose subscriptions differ.
 
-Loads end up as even as the subscriptions allow: no member's load can be lowered without raising
-another's to at least as much (the loads, sorted from the highest, are the least possible). That is
-the optimal semi-matching of a bipartite graph, and holds exactly when there is no chain of moves,
-member to topic to member, from a load to one that is lower by 2 or more; such chains are sought,
-shortest first, until there is none. Each chain lowers the sum of squared loads, so it ends.
+A member's load is its number of partitions. The loads become as even as the subscriptions allow: no
+load can be lowered without raising another to at least the same value. Equivalently, the list of
+loads, sorted from the highest, is the smallest possible. This is the optimal semi-matching of a
+bipartite graph. It is reached exactly when no chain of moves (member to topic to member) leads from
+one load to a load that is lower by 2 or more. The algorithm applies such chains, shortest first,
+until none is left. It terminates because each chain lowers the sum of squared loads.
 
-Sticky as far as balance allows: everybody first keeps what it has and may keep; what nobody has
-goes to the least loaded subscriber; a chain first moves partitions that the giver was only just
-given. The number of moves is not proven least here.
+The result is as sticky as balance allows. Each member first keeps its partitions that are still
+valid. Unassigned partitions go to the least loaded subscriber. A chain first moves the partitions
+that a member received most recently. The number of moves is not proven to be minimal.
 
-All partitions of a topic have the same subscribers, so chains are sought among members and topics,
-not partitions: one search costs at most the number of (member, topic) pairs.
+All partitions of a topic have the same subscribers, so the search visits members and topics, not
+partitions. One search costs at most the number of (member, topic) pairs.
 
 Source: Harvey, Ladner, Lovász, Tamir, "Semi-matchings for bipartite graphs and load balancing".
 """
@@ -31,7 +32,7 @@ def assign_heterogeneous(
     partition_counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
-    """See Assignor.assign."""
+    """Return a balanced, sticky assignment. The arguments are those of `Assignor.assign`."""
     work = _Work(subscribers, partition_counts)
     work.keep(previous)
     work.give_the_rest()
@@ -40,7 +41,7 @@ def assign_heterogeneous(
 
 
 class _Work:
-    """Members are numbers here, in joining order."""
+    """An assignment while it is computed. A member is identified by its index in the join order."""
 
     def __init__(
         self, subscribers: Sequence[Subscriber], partition_counts: Mapping[TopicId, int]
@@ -53,12 +54,12 @@ class _Work:
                 self._subscribers.setdefault(topic_id, []).append(member)
         self._counts = partition_counts
         self._held: list[dict[TopicId, list[int]]] = [{} for _ in subscribers]
-        """Partition numbers; those given last are at the end."""
+        """The partition numbers of each member by topic, with the most recently assigned last."""
         self._load = [0] * len(subscribers)
         self._taken: dict[TopicPartition, None] = {}
 
     def keep(self, previous: Mapping[MemberId, Sequence[TopicPartition]]) -> None:
-        """Everybody has what it had, as far as it wants it and it exists."""
+        """Let each member keep its previous partitions that exist and are still subscribed."""
         for member, member_id in enumerate(self._members):
             for partition in sorted(previous.get(member_id, ())):
                 topic_id, number = partition
@@ -71,7 +72,10 @@ class _Work:
                     self._give(member, topic_id, number)
 
     def give_the_rest(self) -> None:
-        """What nobody has goes to the least loaded, topics with fewest subscribers first."""
+        """Give each unassigned partition to the least loaded subscriber.
+
+        Topics with the fewest subscribers are handled first.
+        """
         for topic_id in sorted(self._subscribers, key=lambda t: (len(self._subscribers[t]), t)):
             least = [(self._load[member], member) for member in self._subscribers[topic_id]]
             heapq.heapify(least)
@@ -83,7 +87,7 @@ class _Work:
                 heapq.heapreplace(least, (load + 1, member))
 
     def balance(self) -> None:
-        """Move partitions along chains until none helps."""
+        """Move partitions along chains until no chain improves the balance."""
         moved = True
         while moved:
             moved = False
@@ -94,7 +98,7 @@ class _Work:
                     moved = True
 
     def result(self) -> Assignment:
-        """Partitions by member."""
+        """Return the partitions of each member."""
         return {
             member_id: tuple(
                 TopicPartition(topic_id, PartitionNumber(number))
@@ -109,10 +113,11 @@ class _Work:
         self._load[member] += 1
 
     def _lighten(self, start: int, settled: dict[int, None]) -> bool:
-        """Pass a partition on along the shortest chain to a load lower by 2 or more.
+        """Move one partition along the shortest chain to a member whose load is lower by 2 or more.
 
-        Without one, `settled` gets all members that the search came by and that are not heavier:
-        their own chains would be part of this one's.
+        If there is no such chain, return False and add to `settled` every visited member that is
+        not more heavily loaded. A chain from one of those would also extend to a chain from
+        `start`.
         """
         goal = self._load[start] - 2
         came_by: dict[int, tuple[int, TopicId]] = {}

@@ -1,16 +1,16 @@
-"""Sticky assignment of members that all subscribe to the same topics, as nearly always.
+"""Sticky assignment for the usual case in which all members subscribe to the same topics.
 
-The result is exact:
+The result is optimal:
 
-- loads differ by at most 1;
-- among all assignments with such loads, a least number of partitions leaves its member. Why: with
-  P partitions and M members, P mod M members may have ceil(P/M) and the others floor(P/M). A member
-  gives up what it has beyond its quota and nothing else, and the larger quotas go to those who
-  have most, where they save a move whenever one can be saved;
-- nothing moves when nothing changed.
+- The members' partition counts differ by at most 1.
+- Among all such assignments, the fewest partitions change their member. With P partitions and M
+  members, P mod M members get a quota of ceil(P/M), and the others floor(P/M). A member releases
+  only what exceeds its quota. The larger quotas go to the members that have the most partitions,
+  which saves a move whenever one can be saved.
+- Nothing moves if nothing has changed.
 
-What is to be given is dealt out in turn, sorted by topic, so that each topic spreads over the
-members; a member gives up partitions of the topic it has most of.
+Unassigned partitions are sorted by topic and dealt round-robin, so that each topic is spread over
+the members. A member releases partitions from the topic of which it has the most.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def assign_homogeneous(
     counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
-    """What each of `members` gets of the topics in `counts`."""
+    """Return a balanced, sticky assignment of the topics in `counts` to `members`."""
     held, taken = _still_held(members, counts, previous)
     quota, larger = divmod(sum(counts.values()), len(members))
     by_size = sorted(members, key=lambda member_id: -len(held[member_id]))
@@ -57,7 +57,10 @@ def _still_held(
     counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> tuple[dict[MemberId, list[TopicPartition]], set[TopicPartition]]:
-    """What of the previous assignment exists still, ascending; each partition once."""
+    """Return each member's previous partitions that still exist, sorted, and the set of them all.
+
+    A partition that was assigned twice stays with the first member.
+    """
     held: dict[MemberId, list[TopicPartition]] = {}
     taken: set[TopicPartition] = set()
     for member_id in members:
@@ -71,7 +74,7 @@ def _still_held(
 
 
 def _give_up(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
-    """Take `surplus` partitions away, each from the topic that has most at that time."""
+    """Remove and return `surplus` partitions, each from the topic of which most are left."""
     of_topic: dict[TopicId, list[TopicPartition]] = {}
     for partition in mine:
         of_topic.setdefault(partition.topic_id, []).append(partition)
@@ -92,7 +95,7 @@ def _deal(
     counts: Mapping[TopicId, int],
     taken: set[TopicPartition],
 ) -> None:
-    """Give what nobody has to those with room, in turn, the emptiest first."""
+    """Deal the unassigned partitions round-robin to members below their quota, emptiest first."""
     room.sort(key=lambda entry: entry[0])
     turns = deque((member_id, -missing) for missing, member_id in room)
     of_topic = Counter(map(itemgetter(0), taken))

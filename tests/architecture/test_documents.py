@@ -48,7 +48,13 @@ PAGES = sorted(
 OPERATORS = [
     DOCS / f"{name}.md"
     for name in (
-        "operators/operations",
+        "operators/backup",
+        "operators/consumer-groups",
+        "operators/disks",
+        "operators/monitoring",
+        "operators/networking",
+        "operators/nodes",
+        "operators/production-checklist",
         "operators/troubleshooting",
         "operators/upgrade",
         "explanation/guarantees",
@@ -255,16 +261,18 @@ def test_the_client_page_is_complete() -> None:
 
 
 def test_every_promise_names_tests_that_exist() -> None:
-    """Each section of the guarantees; and every planted bug belongs to some promise."""
+    """The appendix names tests for each guarantee, and every planted bug belongs to one."""
     page = (DOCS / "explanation" / "guarantees.md").read_text()
-    sections = re.findall(r"^## (\d+\. .*?)\n(.*?)(?=^## )", page, re.DOTALL | re.MULTILINE)
-    assert len(sections) >= 10
-    for title, text in sections:
+    numbers = re.findall(r"^## (\d+)\. ", page, re.MULTILINE)
+    assert len(numbers) >= 10
+    for number in numbers:
+        text = page.partition(f"\n### Tests of guarantee {number}\n")[2].partition("\n#")[0]
         named = re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", text)
-        assert named, title
+        assert named, number
         for path, test in named:
             assert re.search(rf"def {test}\(", (ROOT / path).read_text()), f"{path}::{test}"
-    planted = set(re.findall(r"`planted: ([\w-]+)`", page))
+    lists = re.findall(r"^Planted bugs: [^.]+", page, re.MULTILINE)
+    planted = set(re.findall(r"`([\w-]+)`", " ".join(lists)))
     assert planted == {bug.name for bug in BUGS}
 
 

@@ -90,13 +90,16 @@ async def test_stored_data_opens_whole(
 
 
 def test_each_data_format_has_its_archive() -> None:
-    """Each was made at the commit that docs/operators/upgrade.md names, and so was that of the release."""
-    page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()
+    """Each was made at the first commit that wrote its format, or at the commit of its release."""
     told = {
-        f"format-{number}.tar.xz": commit
-        for number, commit in re.findall(r"^\| (\d+) \| `([0-9a-f]+)` \|$", page, re.MULTILINE)
+        "format-1.tar.xz": "3487d84",
+        "format-2.tar.xz": "9189703",
+        "format-3.tar.xz": "967bf6c",
+        "release-1133edc.tar.xz": "1133edc",
     }
-    told["release-1133edc.tar.xz"] = "1133edc"
+    page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()
+    formats = sum(name.startswith("format-") for name in told)
+    assert re.findall(r"\| Data format (\d+) \|", page) == [str(formats)]
     assert [archive.name for archive in ARCHIVES] == sorted(told)
     for archive in ARCHIVES:
         with tarfile.open(archive) as packed:

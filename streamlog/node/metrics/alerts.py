@@ -51,7 +51,7 @@ _CRITICAL: Final = (
         "{instance} does not answer.",
         "Start it; the end of its log says why it stopped. If it runs, check operations.bind and"
         " the network.",
-        "operators/troubleshooting#a-node-ends-at-once",
+        "operators/troubleshooting#a-node-exits-at-startup",
     ),
     Alert(
         "NoNodeScraped",
@@ -151,7 +151,7 @@ _WARNINGS: Final = (
         24 * 60,
         "A node of {job} has had the condition {condition} for a day.",
         "`streamlog node list` names it: return it to service, or remove it.",
-        "operators/operations#restart-nodes",
+        "operators/nodes#restart-nodes",
     ),
     Alert(
         "UnderReplicated",
@@ -159,7 +159,7 @@ _WARNINGS: Final = (
         10,
         "The next failure may stop partitions of {job}: replicas are down or far behind.",
         "`streamlog cluster status` names the node.",
-        "operators/troubleshooting#streamlog_partitions_under_replicated-stays-above-0",
+        "operators/troubleshooting#partitions-stay-under-replicated",
     ),
     Alert(
         "ElectionsFrequent",
@@ -176,7 +176,7 @@ _WARNINGS: Final = (
         15,
         "Partitions of {job} are moving, and nothing is copied.",
         "`streamlog partition moves` says what they wait for.",
-        "operators/troubleshooting#a-move-does-not-end",
+        "operators/troubleshooting#a-move-does-not-finish",
     ),
     Alert(
         "DataDamaged",
@@ -184,7 +184,7 @@ _WARNINGS: Final = (
         10,
         "Damaged data on {instance} is not being repaired.",
         "`streamlog cluster status` names the partitions; start the nodes with their other replicas.",
-        "operators/operations#damaged-data",
+        "operators/disks#respond-to-damaged-data",
     ),
     Alert(
         "DiskFailing",
@@ -192,7 +192,7 @@ _WARNINGS: Final = (
         0,
         "{instance} found damaged data several times in a day.",
         "Replace its disk.",
-        "operators/operations#replace-a-dead-node-or-a-lost-disk",
+        "operators/nodes#replace-a-dead-node-or-a-lost-disk",
     ),
     Alert(
         "DiskFillingUp",
@@ -200,7 +200,7 @@ _WARNINGS: Final = (
         60,
         "At the rate of the last six hours, the disk of {instance} is full within a day.",
         "Add space, or shorten the retention of the largest topics.",
-        "operators/operations#disk-space",
+        "operators/disks#plan-disk-space",
     ),
     Alert(
         "FsyncSlow",
@@ -208,7 +208,7 @@ _WARNINGS: Final = (
         10,
         "The disk of {instance} delays acknowledgements.",
         "Give the node a faster disk, or one of its own.",
-        "operators/troubleshooting#every-acknowledgement-takes-long",
+        "operators/troubleshooting#acknowledgements-are-slow",
     ),
     Alert(
         "JournalAlmostFull",
@@ -224,7 +224,7 @@ _WARNINGS: Final = (
         10,
         "{instance} has more work than its core does.",
         "Give it a core of its own, or move partitions to other nodes.",
-        "operators/operations#move-partitions-and-leaders",
+        "operators/nodes#move-partitions-and-leaders",
     ),
     Alert(
         "RequestsFail",
@@ -241,7 +241,7 @@ _WARNINGS: Final = (
         5,
         "{instance} will soon refuse connections.",
         "Raise its limit on open files, or find the clients that connect for each call.",
-        "operators/operations#connections",
+        "operators/networking#allow-enough-connections",
     ),
     Alert(
         "ClockOff",
@@ -257,7 +257,7 @@ _WARNINGS: Final = (
         120,
         "{instance} is not certain of the time and deletes nothing by age, so its disk fills.",
         "Set the clocks, and start the nodes that are down.",
-        "operators/operations#clocks",
+        "operators/nodes#keep-clocks-synchronized",
     ),
     Alert(
         "CertificateExpires",
@@ -291,7 +291,7 @@ _WARNINGS: Final = (
         5,
         "Consumers of {job} hang, and keep their partitions.",
         "`streamlog group describe` names them; see what their handlers wait for.",
-        "operators/operations#consumer-groups",
+        "operators/consumer-groups#fix-a-stalled-consumer",
     ),
     Alert(
         "GroupPartitionsUnowned",
@@ -299,7 +299,7 @@ _WARNINGS: Final = (
         5,
         "Nobody reads partitions that groups of {job} subscribe to.",
         "`streamlog group describe` tells who holds a rebalance up.",
-        "operators/operations#consumer-groups",
+        "operators/consumer-groups#fix-a-stalled-consumer",
     ),
     Alert(
         "QueueNotWorked",

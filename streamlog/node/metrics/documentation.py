@@ -17,7 +17,7 @@ _HEAD = """# Metrics
 Generated from `streamlog/node/metrics/catalog.py`; a test fails when it is stale.
 
 A node with the setting `operations.bind` answers `GET /metrics` in Prometheus' text form, next to
-`/healthz` and `/readyz` ([operations.md](../operators/operations.md)). Counters begin at zero with the process.
+`/healthz` and `/readyz` ([Monitoring](../operators/monitoring.md)). Counters begin at zero with the process.
 Labels name topics, nodes of the cluster, methods, [reasons](errors.md), kinds of work, queues and consumer
 groups (a bounded number of series, told by the node that coordinates them); never clients.
 Histograms have a `_bucket`, a `_sum` and a `_count`, summaries the last two.

@@ -18,7 +18,7 @@ _HEAD = """# Alerts and dashboard
 Generated from `streamlog/node/metrics/alerts.py`; a test fails when it is stale. Each rule is tested by `promtool` with samples that fire and samples that do not.
 
 ## Set up
-1. Give each node an [`operations.bind`](../operators/operations.md#health-over-http) that Prometheus reaches.
+1. Give each node an [`operations.bind`](../operators/monitoring.md#health-checks-and-metrics-over-http) that Prometheus reaches.
 2. Scrape each cluster as a job of its own, with "streamlog" in its name, and load [alerts.yaml](../../deploy/monitoring/alerts.yaml).
    [prometheus.yaml](../../deploy/monitoring/prometheus.yaml) does both for `streamlog dev --nodes 3`:
    `prometheus --config.file deploy/monitoring/prometheus.yaml --web.listen-address 127.0.0.1:9090`.

@@ -1,4 +1,10 @@
-"""The one place that judges a cluster: a table of checks, each a pure function of `Facts`."""
+"""Decides what is wrong with a cluster, by a table of checks that are pure functions of `Facts`.
+
+To add a check, write its function in this package, and add a row to `CHECKS` and to the table in
+docs/operators/doctor.md. Each command that it prints, also inside a sentence, needs a test that runs
+the command and asserts its effect. Mark that test with `@proves("check_name", "group reset")` from
+tests/support/doctor_commands.py. A command without such a test fails the test suite.
+"""
 
 from __future__ import annotations
 

@@ -62,8 +62,8 @@ def test_what_is_referred_to_exists() -> None:
 
 
 def test_alerts_are_about_metrics_that_exist() -> None:
-    """docs/operators/operations.md names metrics of the catalog, with labels that they have."""
-    text = (ROOT / "docs" / "operators" / "operations.md").read_text()
+    """The operators' pages name metrics of the catalog, with labels that they have."""
+    text = "".join(page.read_text() for page in (ROOT / "docs" / "operators").glob("*.md"))
     for name, label in re.findall(r"(streamlog_[a-z_]+[a-z])(?:\{([a-z]+)=)?", text):
         metric = METRICS[name.removesuffix("_bucket")]
         assert not label or label in metric.labels, name

@@ -1,0 +1,151 @@
+"""Every value in docs/reference/limits.md equals its constant, or the default of its setting."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from consumer_groups import limits as groups
+from streamlog.access import control, login
+from streamlog.adapters.grpc import connection_limits
+from streamlog.adapters.grpc import options as grpc_options
+from streamlog.adapters.http import operations_server
+from streamlog.cli.node import dev
+from streamlog.cli.outbox import table
+from streamlog.cli.records import input_lines
+from streamlog.client.produce import record_encoder
+from streamlog.cluster import drain, group_members
+from streamlog.cluster.metadata import access, checks, moves, nodes
+from streamlog.gateways.sqs import attributes, call, resources, sending
+from streamlog.groups import membership
+from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule
+from streamlog.model.access import checks as access_checks
+from streamlog.model.access import tokens
+from streamlog.model.settings import address, node, queue, topic
+from streamlog.partitions import record_ids
+from streamlog.protocols.kafka import connection as kafka_connection
+from streamlog.protocols.kafka import service as kafka_service
+from streamlog.protocols.native import access_service, fetch
+from streamlog.protocols.native.records import subscribe
+from streamlog.queues import allowance
+from streamlog.queues.core import definition, dispatcher, state
+from streamlog.queues.queue import RECEIVERS_MAX
+from streamlog.queues.schedule import decisions
+from streamlog.queues.schedule import service as schedule_service
+from streamlog.storage.segments import log_state
+
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "limits.md"
+SETTINGS = {**node.NODE_SETTINGS, **topic.TOPIC_SETTINGS, **queue.QUEUE_SETTINGS}
+SECOND = 1_000
+UNITS = {
+    **dict.fromkeys(("", "bytes", "characters"), 1),
+    "KiB": 1 << 10,
+    "MiB": 1 << 20,
+    "s": SECOND,
+    "min": 60 * SECOND,
+    "h": 3_600 * SECOND,
+    "days": 86_400 * SECOND,
+}
+CONSTANTS = {
+    "Largest value of `max.batch.bytes`": topic.BATCH_BYTES_MAX,
+    "Size of a batch before compression": batch.PAYLOAD_BYTES_MAX,
+    "Records per batch": batch.RECORDS_PER_BATCH_MAX,
+    "Headers per record": record_set.HEADERS_MAX,
+    "Size of a header's name": record_encoder.HEADER_NAME_BYTES_MAX,
+    "Size of a record id": batch.ID_BYTES_MAX,
+    "Size of a Kafka batch before compression": kafka_compression.RECORDS_BYTES_MAX,
+    "Records per Kafka batch": batch.KAFKA_RECORDS_PER_BATCH_MAX,
+    "Headers per Kafka record": record_set.KAFKA_HEADERS_MAX,
+    "Uncommitted batches per producer and partition": log_state.PRODUCER_BATCHES_MAX,
+    "Idempotent producers that a partition remembers": log_state.PRODUCERS_MAX,
+    "Record ids in the deduplication window, per partition": record_ids.PARTITION_IDS_MAX,
+    "Record ids in the deduplication window, per node": record_ids.NODE_IDS_MAX,
+    "Topics per cluster": checks.TOPICS_MAX,
+    "Partitions per cluster": checks.PARTITIONS_MAX,
+    "Partitions per topic": checks.PARTITIONS_PER_TOPIC_MAX,
+    "Replicas per partition": checks.REPLICATION_FACTOR_MAX,
+    "Length of a topic's name": checks.TOPIC_NAME_CHARACTERS_MAX,
+    "Controllers": nodes.CONTROLLERS_MAX,
+    "Listeners per node": address.LISTENERS_MAX,
+    "Consumer groups per coordinator": groups.GROUPS_MAX,
+    "Committed offsets per coordinator": groups.COMMITS_MAX,
+    "Members per consumer group": groups.MEMBERS_PER_GROUP_MAX,
+    "Topics per subscription": groups.TOPICS_PER_SUBSCRIPTION_MAX,
+    "Topics per consumer group": groups.TOPICS_PER_GROUP_MAX,
+    "Partitions per consumer group": groups.PARTITIONS_PER_GROUP_MAX,
+    "Different topic patterns": groups.PATTERNS_PER_GROUP_MAX,
+    "Length of a topic pattern": groups.PATTERN_CHARACTERS_MAX,
+    "Length of a consumer group's name": groups.NAME_CHARACTERS_MAX,
+    "Metadata per committed offset": groups.METADATA_BYTES_MAX,
+    "Metadata per commit request": groups.METADATA_BYTES_PER_REQUEST_MAX,
+    "Session timeout": groups.SESSION_TIMEOUT_MS_MAX,
+    "Rebalance timeout": groups.REBALANCE_TIMEOUT_MS_MAX,
+    "Metadata and assignments per classic": groups.CLASSIC_BYTES_PER_GROUP_MAX,
+    "Metadata and assignments of classic": groups.CLASSIC_BYTES_MAX,
+    "Queues per coordinator": state.QUEUES_MAX,
+    "Bindings per queue": definition.BINDINGS_MAX,
+    "Conditions per filter": record_filter.CONDITIONS_MAX,
+    "Size of a queue's definition": definition.DEFINITION_BYTES_MAX,
+    "Such messages per node": allowance.OPEN_MESSAGES_MAX,
+    "Partitions that queues read": allowance.READERS_MAX,
+    "Duration of a lease": queue.DURATION_MS_MAX,
+    "Messages per `Receive` call": queue.RECEIVE_MESSAGES_MAX,
+    "Waiting time of a `Receive` call": queue.RECEIVE_WAIT_MS_MAX,
+    "`Receive` calls that wait": RECEIVERS_MAX,
+    "Receipts per `Settle` call": queue.SETTLE_RECEIPTS_MAX,
+    "Error text": dispatcher.ERROR_BYTES_MAX,
+    "Delay of a scheduled message": schedule.DELAY_MS_MAX,
+    "Size of a scheduled record": schedule_service.RECORD_BYTES_MAX,
+    "Size of a scheduled message's id": schedule_service.ID_BYTES_MAX,
+    "Scheduled messages per coordinator": decisions.PENDING_MAX,
+    "Size of the scheduled messages": decisions.PENDING_BYTES_MAX,
+    "Messages sent or cancelled": decisions.ENDED_MAX,
+    "Users, API keys": access.ENTRIES_MAX,
+    "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
+    "Entries per change": access_service.ENTRIES_PER_CALL_MAX,
+    "Length of a role's name": access_checks.ROLE_CHARACTERS_MAX,
+    "Length of a token": tokens.TOKEN_CHARACTERS_MAX,
+    "Logins in progress per node": login.LOGINS_MAX,
+    "Logins in progress per address": login.LOGINS_PER_ADDRESS_MAX,
+    "Time without a successful call": connection_limits.ANONYMOUS_IDLE_S * SECOND,
+    "Data of all connections": connection_limits.ANONYMOUS_BYTES_MAX,
+    "Calls, long polls and streams": grpc_options.CALLS_MAX,
+    "Streams per user": control.STREAMS_PER_USER_MAX,
+    "Streams per connection": grpc_options.STREAMS_PER_CONNECTION_MAX,
+    "Streams of consumer group members": membership.STREAMS_MAX,
+    "`Subscribe` streams": subscribe.SUBSCRIPTIONS_MAX,
+    "Partitions per `Fetch` stream": fetch.PARTITIONS_PER_STREAM_MAX,
+    "Kafka connections that have not logged in": kafka_service.BEFORE_LOGIN_MAX,
+    "Idle time of a Kafka connection": kafka_connection.IDLE_MS,
+    "Connections to `operations.bind`": operations_server.CONNECTIONS_MAX,
+    "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,
+    "Partitions that a node copies from": group_members.COPIES_MAX,
+    "Partitions that drains move": drain.MOVING_MAX,
+    "Partitions per move command": moves.ASSIGNMENTS_MAX,
+    "Size of an SQS message": attributes.MESSAGE_BYTES_MAX,
+    "Entries per SQS batch": call.BATCH_MAX,
+    "Attributes per SQS message": sending.ATTRIBUTES_MAX,
+    "Visibility timeout": attributes.VISIBILITY_S_MAX * SECOND,
+    "Delay of an SQS message": attributes.DELAY_S_MAX * SECOND,
+    "Duration of a long poll": attributes.WAIT_S_MAX * SECOND,
+    "Tags per queue or topic": resources.TAGS_MAX,
+    "Size of a line": input_lines.LINE_BYTES_MAX,
+    "Size of a row": table.ROW_BYTES_MAX,
+    "Nodes of `streamlog dev`": dev.NODES_MAX,
+}
+"""The fixed limits, by the first words of their rows. Durations are in milliseconds."""
+
+
+def test_every_value_is_that_of_the_code() -> None:
+    unused = dict(CONSTANTS)
+    for limit, value in re.findall(
+        r"^\| (?!Limit \|)(.+?) \| (.+?) \|", PAGE.read_text(), re.MULTILINE
+    ):
+        parsed = re.fullmatch(r"([\d,]+) ?(\w*)(?: \(`([a-z.]+)`\))?", value)
+        assert parsed is not None, limit
+        number, unit, setting = parsed.groups()
+        keys = [key for key in unused if limit.startswith(key)]
+        assert setting or len(keys) == 1, f"{limit}: add its constant to CONSTANTS"
+        expected = SETTINGS[setting].default if setting else unused.pop(keys[0])
+        assert int(number.replace(",", "")) * UNITS[unit] == expected, limit
+    assert not unused

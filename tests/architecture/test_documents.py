@@ -29,6 +29,7 @@ from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.node.metrics.catalog import SECTIONS
+from streamlog.tools.testing import plugin
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
@@ -143,7 +144,7 @@ def test_metrics_exist(page: Path) -> None:
     """What looks like a metric is one, or a part of one."""
     for name in re.findall(r"\bstreamlog_[a-z_]+\b", page.read_text()):
         bare = re.sub(r"_(bucket|sum|count)$", "", name)
-        assert {name, bare} & METRICS, name
+        assert {name, bare} & METRICS or hasattr(plugin, name), name
 
 
 @pytest.mark.parametrize("page", OPERATORS, ids=name_of)

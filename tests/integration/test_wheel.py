@@ -280,6 +280,24 @@ def test_the_command_without_the_extra_says_what_to_install(
     assert line.endswith("pip install '.[all]'")
 
 
+def test_the_pytest_plugin_with_the_client_and_with_the_server(wheel: Path, tmp_path: Path) -> None:
+    """It leaves other tests alone, says what to install, and works once that is installed."""
+    python = installed(tmp_path / "environment", str(wheel))
+    installed(tmp_path / "environment", f"pytest=={pytest.__version__}")
+    (tmp_path / "test_shop.py").write_text(
+        "from streamlog.client import sync\n"
+        "def test_not_rewritten(): assert 'pytest' not in type(sync.__loader__).__module__\n"
+        "def test_cluster(streamlog_cluster): assert streamlog_cluster.kafka_bootstrap\n"
+    )
+    command = (python, "-m", "pytest", "-W", "error", "--basetemp=base", "test_shop.py")
+    done = run(*command, folder=tmp_path)
+    assert "1 passed, 1 error" in done.stdout, done.stdout + done.stderr
+    assert "pip install '.[all]'" in done.stdout
+    installed(tmp_path / "environment", f"{wheel}[server]")
+    done = run(*command, folder=tmp_path)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_command_with_the_extra_works(server: Path) -> None:
     """Help of a node, the version, and a check of settings: the modules behind are there."""
     command = server.parent / "streamlog"

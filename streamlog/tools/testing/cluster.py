@@ -1,0 +1,241 @@
+"""One-node clusters for tests, and the rule that decides when the next test needs a new one.
+
+Starting a node takes over a second, but deleting its topics takes milliseconds. So tests reuse a
+node unless something of the previous test could survive the deletion. The main example is a client
+that is still connected, because it would read and write the next test's topics of the same name.
+
+Nothing here runs an event loop in the caller's thread, so asynchronous tests can call it too.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import shutil
+import socket
+import time
+from collections import deque
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+
+from streamlog.client import CallPolicy, ClientError, NodeCondition, Security
+from streamlog.client.sync import Admin
+from streamlog.model.access.client_options import SECURITY_KEYS
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.internal_topics import is_internal
+from streamlog.tools.local_cluster import HOST, START_TIMEOUT_S, LocalCluster, free_ports
+
+BOOTSTRAP_VARIABLE = "STREAMLOG_BOOTSTRAP"
+CLIENT_VARIABLES = (
+    BOOTSTRAP_VARIABLE,
+    "STREAMLOG_PROFILE",
+    *(f"STREAMLOG_{key.upper()}" for key in SECURITY_KEYS),
+)
+"""The variables that would lead a client to another cluster, or make it log in."""
+NODE_DEFAULTS = {
+    "STREAMLOG_AUTO_CREATE_TOPICS": "true",  # For Kafka's clients, as in `streamlog dev`.
+    "STREAMLOG_DISK_RESERVE_BYTES": "0",
+    "STREAMLOG_GROUPS_PARTITIONS": "1",
+    "STREAMLOG_JOURNAL_FILE_BYTES": str(4 << 20),
+}
+NODE = 1
+PORTS_PER_NODE = 4
+"""These are for gRPC, for health checks, for Kafka's clients, and for the reservation."""
+RESERVATIONS_MAX = 100
+"""The ports of this many earlier nodes stay reserved, because clients may still be calling them."""
+POLICY = CallPolicy(request_timeout_ms=5_000, total_timeout_ms=5_000)
+DISCONNECT_WAIT_S = 0.5
+POLL_S = 0.01
+
+
+class StreamlogCluster:
+    """A running cluster of one node, without TLS or logins.
+
+    Attributes:
+        bootstrap: The address for the Python client, the command line and other gRPC clients.
+        kafka_bootstrap: The address for Kafka's clients, as their `bootstrap.servers`.
+        log_file: The file to which the node logs.
+    """
+
+    def __init__(self, node: LocalCluster) -> None:
+        self._node = node
+        self.bootstrap = node.bootstrap
+        self.kafka_bootstrap = node.kafka_bootstrap
+        self.log_file = node.log_of(NODE)
+
+    def reset(self) -> None:
+        """Delete all queues, consumer groups and topics, and with them the scheduled messages.
+
+        Raises:
+            GroupInUse: A consumer group still has members.
+        """
+        with self._admin() as admin:
+            _delete_data(admin)
+
+    def kill(self) -> None:
+        """End the node with SIGKILL, as a crash would."""
+        self._node.kill_all()
+
+    def restart(self) -> None:
+        """Start the node again with its addresses and data, and wait until it is ready.
+
+        If the node is running, it is killed first.
+        """
+        self._node.kill_all()
+        self._node.spawn(NODE)
+        deadline = time.monotonic() + START_TIMEOUT_S
+        while not self._is_ready():
+            if self._node.exit_code(NODE) is not None:
+                raise CommandFailed(self._node.how_it_ended(NODE))
+            if time.monotonic() > deadline:
+                raise CommandFailed(
+                    f"the node is not ready after {START_TIMEOUT_S:.0f} s. See {self.log_file}."
+                )
+            time.sleep(POLL_S)
+
+    def _is_ready(self) -> bool:
+        try:
+            with closing(HTTPConnection(self._node.operations[NODE], timeout=1)) as connection:
+                connection.request("GET", "/readyz")
+                with connection.getresponse() as response:
+                    return response.status == 200
+        except (OSError, HTTPException):
+            return False
+
+    def _admin(self) -> Admin:
+        return Admin(self.bootstrap, policy=POLICY, security=Security())
+
+    def __repr__(self) -> str:
+        return f"<StreamlogCluster at {self.bootstrap}, for Kafka at {self.kafka_bootstrap}>"
+
+
+class ClusterSupply:
+    """Starts, reuses and ends the clusters of one pytest process."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._started = 0
+        self._nodes: dict[StreamlogCluster, LocalCluster] = {}
+        self._reservations: deque[socket.socket] = deque()
+        self._reused: StreamlogCluster | None = None
+        self._started_as: object = None
+        """The process and the settings with which the reused cluster was started."""
+
+    def empty_cluster(self) -> StreamlogCluster:
+        """Return the previous test's cluster after emptying it, or else a new one."""
+        if self._reused is not None and not self._try_to_empty(self._reused):
+            self._discard(self._reused)
+            self._reused = None
+        if self._reused is None:
+            self._reused = self.new_cluster()
+            self._started_as = (self._nodes[self._reused].pids(), _node_variables())
+        return self._reused
+
+    def new_cluster(self) -> StreamlogCluster:
+        """Start a cluster at new addresses. Raise CommandFailed if its node does not start."""
+        self._started += 1
+        directory = self._directory / f"cluster-{self._started}"
+        directory.mkdir()
+        node = LocalCluster(directory, 1, [self._reserve()], kafka=True, defaults=NODE_DEFAULTS)
+        cluster = StreamlogCluster(node)
+        self._nodes[cluster] = node
+        try:
+            cluster.restart()
+        except BaseException:
+            self._discard(cluster)
+            raise
+        return cluster
+
+    def close(self) -> None:
+        """End all nodes and delete their data. Their logs stay."""
+        for cluster in list(self._nodes):
+            self._discard(cluster)
+        while self._reservations:
+            self._reservations.pop().close()
+
+    def _try_to_empty(self, cluster: StreamlogCluster) -> bool:
+        """Delete the cluster's data, and return whether it is now as good as a new cluster."""
+        node = self._nodes[cluster]
+        if (node.pids(), _node_variables()) != self._started_as:
+            return False
+        try:
+            if _has_clients(node):
+                gc.collect()  # gRPC may keep a closed client's socket until its calls are collected.
+            deadline = time.monotonic() + DISCONNECT_WAIT_S
+            while _has_clients(node):  # A client that was closed may need a moment to disconnect.
+                if time.monotonic() > deadline:
+                    return False
+                time.sleep(POLL_S)
+            with cluster._admin() as admin:  # noqa: SLF001 - private for the tests that use it
+                conditions = [each.condition for each in admin.describe_cluster().nodes]
+                if conditions != [NodeCondition.ACTIVE] or admin.describe_access():
+                    return False
+                _delete_data(admin)
+        except (ClientError, OSError):
+            return False
+        return True
+
+    def _discard(self, cluster: StreamlogCluster) -> None:
+        node = self._nodes.pop(cluster)
+        node.kill_all()
+        shutil.rmtree(node.data_directories[0], ignore_errors=True)
+
+    def _reserve(self) -> int:
+        """Return the first port of a block that no other pytest process will choose.
+
+        A node binds its ports only a second later. Meanwhile another process, such as a worker of
+        pytest-xdist, could find the same ports free. So blocks are aligned, and each is claimed by
+        binding its last port.
+        """
+        while True:
+            free = free_ports(2 * PORTS_PER_NODE - 1)
+            first = next(port for port in free if port % PORTS_PER_NODE == 0)
+            reservation = socket.socket()
+            try:
+                reservation.bind((HOST, first + PORTS_PER_NODE - 1))
+                reservation.listen()
+            except OSError:
+                reservation.close()
+                continue
+            self._reservations.append(reservation)
+            if len(self._reservations) > RESERVATIONS_MAX:
+                self._reservations.popleft().close()
+            return first
+
+
+def _delete_data(admin: Admin) -> None:
+    for queue in admin.list_queues():
+        admin.delete_queue(queue.name)
+    for group in admin.list_groups():
+        admin.delete_group(group.name)
+    for topic in admin.list_topics():
+        if not is_internal(topic.name):
+            admin.delete_topic(topic.name)
+
+
+def _node_variables() -> dict[str, str]:
+    """Return the variables from which a node that started now would take its settings."""
+    return {name: value for name, value in os.environ.items() if name.startswith("STREAMLOG_")}
+
+
+def _has_clients(node: LocalCluster) -> bool:
+    """Return whether any process except the node itself has a connection to the node.
+
+    Raises OSError where Linux's /proc is not available.
+    """
+    addresses = (node.bootstrap, node.kafka_bootstrap)
+    ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
+    lines = Path("/proc/net/tcp").read_text().splitlines()
+    with suppress(FileNotFoundError):  # The machine may have no IPv6.
+        lines += Path("/proc/net/tcp6").read_text().splitlines()
+    sockets = set()
+    for line in lines:
+        _, _, remote, state, _, _, _, _, _, inode, *_ = line.split()
+        if remote.endswith(ports) and state == "01":  # The connection is established.
+            sockets.add(f"socket:[{inode}]")
+    for pid in node.pids() if sockets else ():
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(FileNotFoundError):
+                sockets.discard(str(descriptor.readlink()))
+    return bool(sockets)

@@ -1,0 +1,81 @@
+"""The pytest plugin, which offers the fixtures `streamlog_cluster` and `streamlog_session_cluster`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from streamlog.tools.testing.cluster import ClusterSupply, StreamlogCluster
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Keep pytest from rewriting the assertions in all of streamlog.
+
+    pytest does that to every package that has a plugin. It would then ignore the bytecode that pip
+    compiled, and compile the client again in each new environment. There is no public switch, so
+    this does nothing if pytest's attributes change.
+    """
+    hook = getattr(early_config.pluginmanager, "rewrite_hook", None)
+    marked = getattr(hook, "_must_rewrite", None)
+    if isinstance(marked, set):
+        marked.discard("streamlog")
+
+
+@pytest.fixture(scope="session")
+def _streamlog_supply(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterSupply]:
+    from streamlog.tools.testing.cluster import ClusterSupply
+
+    supply = ClusterSupply(tmp_path_factory.mktemp("streamlog"))
+    yield supply
+    supply.close()
+
+
+@pytest.fixture
+def streamlog_cluster(
+    _streamlog_supply: ClusterSupply, request: pytest.FixtureRequest
+) -> Iterator[StreamlogCluster]:
+    """Provide a running cluster that has no topics, groups, queues or scheduled messages.
+
+    Its addresses are `bootstrap` and `kafka_bootstrap`. They may differ from test to test.
+    """
+    yield from _use(_streamlog_supply, request, is_isolated=True)
+
+
+@pytest.fixture(scope="session")
+def streamlog_session_cluster(
+    _streamlog_supply: ClusterSupply, request: pytest.FixtureRequest
+) -> Iterator[StreamlogCluster]:
+    """Provide a running cluster that keeps its addresses and its data for the whole session.
+
+    Call its `reset()` to delete the data.
+    """
+    yield from _use(_streamlog_supply, request, is_isolated=False)
+
+
+def _use(
+    supply: ClusterSupply, request: pytest.FixtureRequest, *, is_isolated: bool
+) -> Iterator[StreamlogCluster]:
+    """Yield a cluster, and point the environment at it instead of at the developer's own one."""
+    from streamlog.model.command_failure import CommandFailed
+    from streamlog.tools.testing.cluster import BOOTSTRAP_VARIABLE, CLIENT_VARIABLES
+
+    with pytest.MonkeyPatch.context() as patch:
+        for name in CLIENT_VARIABLES:
+            patch.delenv(name, raising=False)
+        try:
+            cluster = supply.empty_cluster() if is_isolated else supply.new_cluster()
+        except CommandFailed as error:
+            message = f"The streamlog cluster did not start: {error.message}"
+            raise pytest.fail.Exception(message, pytrace=False) from None
+        patch.setenv(BOOTSTRAP_VARIABLE, cluster.bootstrap)
+        log_start = cluster.log_file.stat().st_size
+        yield cluster
+    if is_isolated:
+        with cluster.log_file.open("rb") as log:
+            log.seek(log_start)
+            text = log.read().decode(errors="replace")
+        request.node.add_report_section("teardown", "streamlog node log", text)

@@ -30,8 +30,8 @@ from streamlog.access.ports import AccessPorts
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.member import Member
 from streamlog.node.metrics.counters import NodeCounters
+from streamlog.node.parts import NodeParts
 from streamlog.storage.identity import IdentityRefused
 
 PORT: Final = 9092
@@ -65,7 +65,7 @@ class NodeLike(Protocol):
         ...
 
     @property
-    def member(self) -> Member | None:
+    def parts(self) -> NodeParts | None:
         """Its parts, once it takes part."""
         ...
 
@@ -182,7 +182,7 @@ class SimCluster:
 
     def topic_id(self, name: str) -> int:
         """Of a topic that some running node knows."""
-        members = (node.life.node.member for node in self.nodes.values() if node.life is not None)
+        members = (node.life.node.parts for node in self.nodes.values() if node.life is not None)
         return next(t.topic_id for m in members if m and (t := m.cluster.view.topic(name)))
 
     def start(self, node: SimNode) -> None:
@@ -378,22 +378,22 @@ class SimCluster:
 
 
 def _applied(node: NodeLike, group_id: GroupId) -> Applied | None:
-    member = node.member
-    if member is None:
+    parts = node.parts
+    if parts is None:
         return None
     if group_id == METADATA_GROUP:
-        runtime = member.cluster.runtime
+        runtime = parts.cluster.runtime
         return None if runtime is None else (runtime.applied, runtime.state)
-    of_queues = member.queues.coordinators.coordinator(group_id)
-    coordinator = member.consumer_groups.coordinator(group_id) or of_queues
+    of_queues = parts.queues.coordinators.coordinator(group_id)
+    coordinator = parts.consumer_groups.coordinator(group_id) or of_queues
     return None if coordinator is None else (coordinator.applied, coordinator.state)
 
 
 def _witnessed(node: NodeLike) -> Counter[str]:
-    broker = node.counters.broker
-    repeated = sum(topic.duplicate_batches for _, topic in broker.topics())
+    traffic = node.counters.traffic
+    repeated = sum(topic.duplicate_batches for _, topic in traffic.topics())
     full = Reason.DISK_FULL.name
-    refused = sum(number for (_, reason), number in broker.refused.items() if reason == full)
+    refused = sum(number for (_, reason), number in traffic.refused.items() if reason == full)
     return Counter({"batch repeated": repeated, "refused, disk full": refused})
 
 

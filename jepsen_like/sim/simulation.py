@@ -310,7 +310,7 @@ class Simulation:
             damaged
             for node in self.cluster.members()
             if node.is_serving and node.life is not None
-            if (member := node.life.node.member) is not None
+            if (member := node.life.node.parts) is not None
             for damaged in member.store.damage.open.values()
         ]
 
@@ -319,7 +319,7 @@ class Simulation:
         scheduler = self.scheduler
         while not node.retired:
             life = node.life
-            member = life.node.member if life is not None and node.is_serving else None
+            member = life.node.parts if life is not None and node.is_serving else None
             if life is not None and member is not None:
                 groups = life.node.groups.values()
                 everything = all(group.commit_end == group.log.end.end for group in groups)
@@ -490,9 +490,9 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
         "commits refused": sum(o.what == "commit" and o.kind == "fail" for o in history),
         "coordinator records": simulation.replay.records,
         "scrubs": sum(
-            node.life.node.member.cluster.scrubber.rounds
+            node.life.node.parts.cluster.scrubber.rounds
             for node in simulation.cluster.nodes.values()
-            if node.life is not None and node.life.node.member is not None
+            if node.life is not None and node.life.node.parts is not None
         ),
         "invariant checks": simulation.invariants.checks,
         "states compared": simulation.invariants.machines.compared,

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Final, Generic
 
 from google.protobuf.message import Message
 
-from replication.ports import Call
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
@@ -19,7 +17,6 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
 from streamlog.partitions.partition import Partition
 from streamlog.queues.v1.owner_pb2 import Owner
-from streamlog.serving.error_mapping import to_call_failed, to_streamlog_error
 
 TRIES: Final = 100
 RETRY_S: Final = 0.05
@@ -45,9 +42,8 @@ class Forwarding(Generic[CoordinatorT]):
         return topic.topic_id, partition_of(key, len(topic.partitions))
 
     async def _internal_topic(self) -> Topic:
-        if (state := self._view.state) is None:
-            why = "the node has not joined its cluster yet"
-            raise StreamlogError(Reason.METADATA_UNAVAILABLE, why, retry_after_ms=200)
+        state = self._view.state
+        assert state is not None  # Calls are refused until the node has joined its cluster.
         if state.cluster_version < QUEUES:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
@@ -77,13 +73,3 @@ class Forwarding(Generic[CoordinatorT]):
         if found is None or found.group is not partition.group:
             raise unavailable("the coordinator is being started")
         return found
-
-
-async def guarded(
-    handler: Callable[[Call, bytes], Awaitable[bytes]], call: Call, data: bytes
-) -> bytes:
-    """Raises CallFailed for any error."""
-    try:
-        return await handler(call, data)
-    except Exception as error:
-        raise to_call_failed(to_streamlog_error(error)) from error

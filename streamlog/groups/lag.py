@@ -12,20 +12,13 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from replication.errors import ReplicationError
-from replication.group import GroupHost
 from replication.intervals import gather_bounded
-from replication.ports import CallFailed, Network
+from replication.ports import CallFailed
 from replication.types import NodeId
-from streamlog.cluster.calls import PeerChannels
-from streamlog.cluster.view import ClusterView
 from streamlog.groups.survey import GroupPosition
 from streamlog.model.errors import StreamlogError
-from streamlog.partitions.leaders import known_leader
-from streamlog.partitions.offsets import list_offsets
-from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.v1 import log_service_pb2 as log
 
 QUERIES_AT_ONCE: Final = 100
@@ -33,7 +26,6 @@ QUERIES_AT_ONCE: Final = 100
 POSITIONS_AT_ONCE: Final = 1_000
 """After so many the loop does other work first."""
 NODES_AT_ONCE: Final = 8
-CALL_TIMEOUT_MS: Final = 5_000.0
 
 Place = tuple[int, int, int]
 """Topic id, partition, offset."""
@@ -51,21 +43,8 @@ class Unread(NamedTuple):
 class GroupLagReader:
     """Asks leaders, this node among them."""
 
-    def __init__(
-        self,
-        node_id: int,
-        partitions: Partitions,
-        host: GroupHost,
-        view: ClusterView,
-        network: Network,
-    ) -> None:
-        self._node_id, self._partitions = node_id, partitions
-        self._host, self._view = host, view
-        self._channels = PeerChannels(network, "streamlog.v1.LogService")
-
-    async def close(self) -> None:
-        """End all calls."""
-        await self._channels.close()
+    def __init__(self, calls: LeaderCalls) -> None:
+        self._calls = calls
 
     async def read(self, positions: Iterable[GroupPosition]) -> dict[Place, Unread]:
         """What is unread behind these committed offsets; those that nobody answered for are left out."""
@@ -77,7 +56,7 @@ class GroupLagReader:
             place = (*position.partition, position.offset)
             if place not in asked:
                 asked[place] = None
-                leader = self._leader_of(place)
+                leader = self._calls.leader_of(place[:2])
                 if leader is not None:
                     by_node.setdefault(leader, []).append(place)
         found: dict[Place, Unread] = {}
@@ -86,13 +65,6 @@ class GroupLagReader:
             NODES_AT_ONCE,
         )
         return found
-
-    def _leader_of(self, place: Place) -> NodeId | None:
-        there = self._view.partition(place[0], place[1])
-        if there is None:
-            return None
-        known = known_leader(self._host, self._node_id, there.group_id)
-        return None if known is None else known.node_id
 
     async def _ask(
         self, node_id: NodeId, places: Sequence[Place], found: dict[Place, Unread]
@@ -111,26 +83,13 @@ class GroupLagReader:
                 ]
             )
             try:
-                response = await self._call(node_id, request)
-            except (CallFailed, StreamlogError, ReplicationError, DecodeError, OSError):
+                response = await self._calls.list_offsets(node_id, request)
+            except (CallFailed, StreamlogError, ReplicationError, OSError):
                 return
             for place, answer in zip(some, response.answers, strict=False):
                 if not answer.HasField("error"):
                     found[place] = _unread(answer)
             await asyncio.sleep(0)
-
-    async def _call(
-        self, node_id: NodeId, request: log.ListOffsetsRequest
-    ) -> log.ListOffsetsResponse:
-        if node_id == self._node_id:
-            return await list_offsets(self._partitions, request)
-        address = self._view.address_of(node_id)
-        if address is None:
-            return log.ListOffsetsResponse()
-        data = await self._channels.call(
-            address, "ListOffsets", request.SerializeToString(), CALL_TIMEOUT_MS
-        )
-        return log.ListOffsetsResponse.FromString(data)
 
 
 def _unread(answer: log.OffsetAnswer) -> Unread:

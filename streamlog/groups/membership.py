@@ -31,7 +31,7 @@ from streamlog.groups.held import Held
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares
-from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.counters import TrafficCounters
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse, to_call_failed, to_proto
 from streamlog.v1 import group_service_pb2 as pb
@@ -50,7 +50,7 @@ class MembershipService:
     """Serves Membership streams."""
 
     def __init__(
-        self, coordinators: CoordinatorRouting[GroupCoordinator], counters: BrokerCounters
+        self, coordinators: CoordinatorRouting[GroupCoordinator], counters: TrafficCounters
     ) -> None:
         self._coordinators, self._counters = coordinators, counters
         self._streams = Shares(STREAMS_MAX)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from google.protobuf.message import Message
 
 from consumer_groups.coordinator.checks import check_group_name
 from consumer_groups.coordinator.queries import GroupListing
@@ -11,7 +14,7 @@ from consumer_groups.limits import PARTITIONS_PER_REQUEST_MAX
 from consumer_groups.types import GroupName, PartitionNumber, TopicId, TopicPartition
 from replication.errors import ReplicationError
 from replication.group import GroupHost
-from replication.ports import StreamHandler
+from replication.ports import Service, UnaryHandler
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.groups.codec import (
@@ -27,16 +30,19 @@ from streamlog.groups.group_mapping import finding_to_proto, group_listing_to_pr
 from streamlog.groups.groups import Groups
 from streamlog.groups.membership import MembershipService
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.leaders import known_leader
 from streamlog.partitions.partitions import Partitions
 from streamlog.serving.by_listener import ByListener
+from streamlog.serving.handlers import Handlers
 from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import group_service_pb2 as pb
 
 PAGE_SIZE_MAX: Final = 1_000
 """Groups."""
 OFFSETS_PAGE_SIZE_MAX: Final = 20_000
+
+RequestT = TypeVar("RequestT", bound=Message)
 
 
 class GroupService(ByListener):
@@ -49,7 +55,7 @@ class GroupService(ByListener):
         partitions: Partitions,
         host: GroupHost,
         view: ClusterView,
-        counters: BrokerCounters,
+        counters: TrafficCounters,
     ) -> None:
         self._node_id, self._groups, self._host, self._view = node_id, groups, host, view
         self.routing = CoordinatorRouting(
@@ -61,10 +67,28 @@ class GroupService(ByListener):
     def _coordinators(self) -> CoordinatorRouting[GroupCoordinator]:
         return self.routing.at(self.listener)
 
-    @property
-    def membership(self) -> StreamHandler:
-        """Handler of Membership streams."""
-        return self._membership.serve
+    def service(self, handlers: Handlers) -> Service:
+        """Return GroupService for the listeners."""
+
+        def unary(
+            kind: type[RequestT], method: Callable[[GroupService, RequestT], Awaitable[Message]]
+        ) -> UnaryHandler:
+            return handlers.with_call(kind, lambda call, asked: method(self.for_call(call), asked))
+
+        return Service(
+            "streamlog.v1.GroupService",
+            unary={
+                "FindCoordinator": unary(pb.FindCoordinatorRequest, GroupService.find_coordinator),
+                "CommitOffsets": unary(pb.CommitOffsetsRequest, GroupService.commit_offsets),
+                "FetchOffsets": unary(pb.FetchOffsetsRequest, GroupService.fetch_offsets),
+                "ListGroups": unary(pb.ListGroupsRequest, GroupService.list_groups),
+                "DescribeGroup": unary(pb.DescribeGroupRequest, GroupService.describe_group),
+                "ResetOffsets": unary(pb.ResetOffsetsRequest, GroupService.reset_offsets),
+                "DeleteOffsets": unary(pb.DeleteOffsetsRequest, GroupService.delete_offsets),
+                "DeleteGroup": unary(pb.DeleteGroupRequest, GroupService.delete_group),
+            },
+            streams={"Membership": handlers.stream(self._membership.serve)},
+        )
 
     async def find_coordinator(
         self, request: pb.FindCoordinatorRequest

@@ -96,10 +96,6 @@ class GroupWatch:
             survey, unread, self._clock.monotonic_ms(), self._clock.wall_ms()
         )
 
-    async def close(self) -> None:
-        """End what is under way."""
-        await self._reader.close()
-
     def _name_of(self, partition: TopicPartition) -> str:
         topic = self._view.topic_by_id(partition.topic_id)
         name = f"({partition.topic_id})" if topic is None else topic.name

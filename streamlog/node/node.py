@@ -49,9 +49,9 @@ from streamlog.node.calls import CallGate
 from streamlog.node.health import SERVICE_NAME as HEALTH_SERVICE
 from streamlog.node.health import Health
 from streamlog.node.identity_keeper import IdentityKeeper
-from streamlog.node.member import Member
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.metrics.measured_disk import MeasuredDisk
+from streamlog.node.parts import NodeParts
 from streamlog.node.readiness import Phase
 from streamlog.node.reflection import Reflection
 from streamlog.node.settings import replication_settings, store_settings
@@ -120,7 +120,7 @@ class Node:
         self._access_ports = access or AccessPorts()
         self._boot_id = ports.random.getrandbits(64) or 1
         self._health = Health(PUBLIC_SERVICES)
-        self._member: Member | None = None
+        self._parts: NodeParts | None = None
         self._listeners: dict[str, Listener] = {}
         """By name; the first one is that of `bind`."""
         self._undo = AsyncExitStack()
@@ -162,8 +162,8 @@ class Node:
         self._health.set_serving(False)
         self._disk.wait_no_more()
         served, self._phase = self._phase is Phase.SERVING, Phase.STOPPING
-        if self._member is not None and served and self._failure is None:
-            await self._member.cluster.leadership.leave(self.settings.now.shutdown_handover_ms)
+        if self._parts is not None and served and self._failure is None:
+            await self._parts.cluster.leadership.leave(self.settings.now.shutdown_handover_ms)
         await self._leave()
 
     async def failed(self) -> Exception:
@@ -193,14 +193,14 @@ class Node:
         return self._phase if self._failure is None else Phase.FAILED
 
     @property
-    def member(self) -> Member | None:
+    def parts(self) -> NodeParts | None:
         """The parts that take part in the cluster, to be looked at; None while there are none."""
-        return self._member
+        return self._parts
 
     @property
     def groups(self) -> Mapping[GroupId, ReplicatedGroup]:
         """The replicas on this node; empty while it does not take part."""
-        return self._member.groups.groups if self._member is not None else {}
+        return self._parts.raft.groups if self._parts is not None else {}
 
     async def _identity(self) -> NodeIdentity:
         """Whose directory this is; a blank one becomes this node's."""
@@ -253,7 +253,7 @@ class Node:
             if cluster_id != identity.cluster_id:
                 raise _Joined(cluster_id)
 
-        member = self._member = Member.composed(
+        parts = self._parts = NodeParts.composed(
             self.settings,
             self._ports,
             identity,
@@ -261,29 +261,29 @@ class Node:
             replication_settings=self._replication_settings,
             store_settings=self._store_settings,
             boot_id=self._boot_id,
-            counters=self.counters.broker,
+            counters=self.counters.traffic,
             problems=self.problems,
             space=self._space,
             on_joined=joined,
             on_failure=self.fail,
         )
         undo = self._undo
-        services = member.services()
+        services = parts.services()
         if identity.cluster_id != BLANK:
-            member.store.heard_lsn = await member.cluster.refuse_duplicate()
-            await member.groups.start()
+            parts.store.heard_lsn = await parts.cluster.refuse_duplicate()
+            await parts.raft.start()
             # Only a store that was recovered may be stopped: a stop writes a checkpoint of what
             # it holds. One whose recovery failed is left as it lies.
-            undo.push_async_callback(member.store.stop)
-            undo.push_async_callback(member.groups.stop)
+            undo.push_async_callback(parts.store.stop)
+            undo.push_async_callback(parts.raft.stop)
             self._keep(identity)
         if identity.cluster_id != BLANK or self.settings.now.bootstraps_alone:
             # One that would found a cluster alone hears here who takes it for a member already.
-            services = [*member.groups.services(), *services]
+            services = [*parts.raft.services(), *services]
         reflection = Reflection((*PUBLIC_SERVICES, HEALTH_SERVICE))
         gate = CallGate(self._ports.clock, self.counters.calls, self.settings.now.message_bytes)
         guarded = [
-            gate.guarded(member.access.control.guarded(service))
+            gate.guarded(parts.access.control.guarded(service))
             for service in (*services, self._health.service(), *reflection.services())
         ]
         undo.push_async_callback(self._stop_listening)
@@ -291,46 +291,47 @@ class Node:
             if not each.is_kafka:
                 listener = await self._ports.network.listen(each.bind, guarded, each.name)
                 self._listeners[each.name] = listener
-        undo.push_async_callback(member.cluster.stop)
-        await member.cluster.start()
+        undo.push_async_callback(parts.cluster.stop)
+        await parts.cluster.start()
         invariant(identity.cluster_id != BLANK, "a blank node took part")
-        await _metadata_known(member)
-        await self._time_known(member)
-        undo.push_async_callback(member.consumer_groups.stop)
-        await member.consumer_groups.start()
-        undo.push_async_callback(member.broker.stop)
-        await member.broker.start()
-        undo.push_async_callback(member.gateway.stop)
-        await member.gateway.start()
-        undo.push_async_callback(member.queues.stop)
-        await member.queues.start()
-        undo.push_async_callback(member.access.stop)
-        await member.access.start()
+        await _metadata_known(parts)
+        await self._time_known(parts)
+        undo.push_async_callback(parts.consumer_groups.stop)
+        await parts.consumer_groups.start()
+        undo.push_async_callback(parts.data.stop)
+        parts.data.start()
+        undo.push_async_callback(parts.native.stop)
+        parts.native.start()
+        undo.push_async_callback(parts.queues.stop)
+        await parts.queues.start()
+        undo.push_async_callback(parts.access.stop)
+        await parts.access.start()
         if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:
-            await self._serve_kafka(kafka, member, gate)
+            await self._serve_kafka(kafka, parts, gate)
 
     async def _serve_kafka(
-        self, listeners: list[ListenerConfig], member: Member, gate: CallGate
+        self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
     ) -> None:
         # Other nodes start without these modules.
         from streamlog.protocols.kafka.api import Parts
         from streamlog.protocols.kafka.service import KafkaService
 
         ports = self._ports
-        parts = Parts(
+        kafka_parts = Parts(
             self.settings,
-            member.cluster,
-            member.groups,
-            member.consumer_groups,
-            member.broker,
-            member.queues,
-            member.clock,
+            parts.cluster,
+            parts.raft,
+            parts.consumer_groups,
+            parts.data,
+            parts.queues,
+            parts.native,
+            parts.clock,
             ports.random,
             ports.network,
             ports.worker,
-            self.counters.broker,
+            self.counters.traffic,
         )
-        kafka = KafkaService(parts, member.access, gate.counting)
+        kafka = KafkaService(kafka_parts, parts.access, gate.counting)
         self._start_task(kafka.watch(), "Kafka connections")
         for each in listeners:
             listener = await ports.network.listen(each.bind, [kafka.service()], each.name)
@@ -341,11 +342,11 @@ class Node:
         listeners = self._listeners.values()
         await asyncio.gather(*(listener.close(LISTENER_GRACE_MS) for listener in listeners))
 
-    async def _time_known(self, member: Member) -> None:
+    async def _time_known(self, parts: NodeParts) -> None:
         """Wait until the clocks of most nodes were compared: what is stamped from now on stays. With
         too few that answer, or answer alike, go on after a while."""
-        clock = member.clock
-        clock.compare(member.cluster.view.other_nodes())  # as they are known now
+        clock = parts.clock
+        clock.compare(parts.cluster.view.other_nodes())  # as they are known now
         try:
             async with asyncio.timeout(
                 CLOCK_TIMEOUTS * self.settings.now.election_timeout_ms / 1_000
@@ -378,7 +379,7 @@ class Node:
         """Undo `_take_part`, as far as it came, in reverse."""
         undo, self._undo = self._undo, AsyncExitStack()
         await undo.aclose()
-        self._member, self._listeners = None, {}
+        self._parts, self._listeners = None, {}
 
     def fail(self, error: Exception) -> None:
         """Mark the node as unable to go on. Only the first reason is kept and logged."""
@@ -391,14 +392,14 @@ class Node:
             self._failure_known.set()
 
 
-async def _metadata_known(member: Member) -> None:
+async def _metadata_known(parts: NodeParts) -> None:
     """Wait until this node knows at least what it knew before it was started.
 
     What is committed of its own log it learns from the leader of the metadata. Before that its
     view is empty, or as old as the newest snapshot, and clients would be told that topics do not
     exist which do.
     """
-    view, log = member.cluster.view, member.groups.groups[METADATA_GROUP].log
+    view, log = parts.cluster.view, parts.raft.groups[METADATA_GROUP].log
     known_before = log.end.end
     # A later leader may cut the end of the log off; then what is left of it counts.
     while view.metadata_offset < max(1, min(known_before, log.end.end)):

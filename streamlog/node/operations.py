@@ -94,7 +94,7 @@ class Operations:
     async def _metrics(self) -> Answer:
         samples = Samples()
         survey = await _survey_of(self._node)
-        node, member = self._node, self._node.member
+        node, parts = self._node, self._node.parts
         uptime_ms = self._clock.monotonic_ms() - self._since_ms
         samples.number("streamlog_node_uptime_seconds", uptime_ms / 1_000)
         samples.number("streamlog_node_healthy", node.failure is None)
@@ -104,9 +104,9 @@ class Operations:
         sample_counters(samples, node.counters)
         if node.problems.security is not None:
             sample_certificates(samples, node.problems.security())
-        if member is not None and survey is not None:
+        if parts is not None and survey is not None:
             now_ms = self._clock.monotonic_ms()
-            sample_member(samples, node.settings.now, member, survey, node.counters, now_ms)
+            sample_member(samples, node.settings.now, parts, survey, node.counters, now_ms)
         return Answer(200, PROMETHEUS, partial(self._render, samples))
 
     def _render(self, samples: Samples) -> bytes:
@@ -134,14 +134,14 @@ async def is_ready(node: Node) -> bool:
 
 async def _survey_of(node: Node) -> Survey | None:
     """Of a node that serves, or stops; before that its parts may not be there."""
-    member = node.member
-    if member is None or node.phase is Phase.STARTING:
+    parts = node.parts
+    if parts is None or node.phase is Phase.STARTING:
         return None
-    return await take_survey(member.groups, member.cluster, _id_of(node))
+    return await take_survey(parts.raft, parts.cluster, _id_of(node))
 
 
 def _judge(node: Node, survey: Survey | None) -> Readiness:
-    return judge(node.phase, _id_of(node), node.member, survey, node.problems.open)
+    return judge(node.phase, _id_of(node), node.parts, survey, node.problems.open)
 
 
 def _id_of(node: Node) -> NodeId:

@@ -18,8 +18,8 @@ from replication.multiraft.group import Group
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
 from streamlog.cluster.membership_steps import LAG_MAX
-from streamlog.node.member import Member
 from streamlog.node.metrics.survey import Survey, lag_of, worst
+from streamlog.node.parts import NodeParts
 
 
 class Phase(Enum):
@@ -49,30 +49,30 @@ class Readiness:
 def judge(
     phase: Phase,
     node_id: NodeId,
-    member: Member | None,
+    parts: NodeParts | None,
     survey: Survey | None,
     problems: Mapping[str, str],
 ) -> Readiness:
     """What is known of the node, judged; `survey` is there when `member` takes part."""
     details: dict[str, Any] = {"node": node_id, "phase": phase.value, "problems": dict(problems)}
     reasons = list(problems.values())
-    if phase is not Phase.SERVING or member is None or survey is None:
+    if phase is not Phase.SERVING or parts is None or survey is None:
         return Readiness((f"the node is {phase.value}", *reasons), details)
-    cluster = member.cluster
+    cluster = parts.cluster
     details["cluster"] = f"{cluster.view.cluster_id:032x}"
     details["registered"] = cluster.registered
     if not cluster.registered:
         reasons.append("the node has not registered since its start")
-    reasons += _judge_metadata(member, details)
-    reasons += _judge_replicas(member, survey, details)
+    reasons += _judge_metadata(parts, details)
+    reasons += _judge_replicas(parts, survey, details)
     return Readiness(tuple(reasons), details)
 
 
-def _judge_metadata(member: Member, details: dict[str, Any]) -> list[str]:
-    group = member.groups.groups.get(METADATA_GROUP)
+def _judge_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
+    group = parts.raft.groups.get(METADATA_GROUP)
     if group is None:
         return ["the metadata is not on this node"]
-    applied = member.cluster.view.metadata_offset
+    applied = parts.cluster.view.metadata_offset
     committed = max(group.commit_end, _heard(group))
     details["metadata"] = {
         "leader": group.leader or 0,
@@ -82,7 +82,7 @@ def _judge_metadata(member: Member, details: dict[str, Any]) -> list[str]:
     reasons: list[str] = []
     if group.failed is not None:
         reasons.append(f"the replica of the metadata stopped: {group.failed}")
-    elif group.leader is None or group.leader not in member.groups.live_nodes():
+    elif group.leader is None or group.leader not in parts.raft.live_nodes():
         reasons.append("no live leader of the metadata is known")
     elif group.role is not Role.LEADER and lag_of(group) is None:
         reasons.append("the leader of the metadata has not told how far it is")
@@ -95,9 +95,9 @@ def _heard(group: Group) -> int:
     return group.heard_commit[1] if group.heard_commit is not None else 0
 
 
-def _judge_replicas(member: Member, survey: Survey, details: dict[str, Any]) -> list[str]:
-    lost = len(member.cluster.lost_replicas)
-    view = member.cluster.view
+def _judge_replicas(parts: NodeParts, survey: Survey, details: dict[str, Any]) -> list[str]:
+    lost = len(parts.cluster.lost_replicas)
+    view = parts.cluster.view
     details["partitions"] = {
         "led": survey.led,
         "followed": survey.followed,

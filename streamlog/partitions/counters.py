@@ -54,7 +54,7 @@ class TopicCounters:
             self.follower_fetched_bytes += size_bytes
 
 
-class BrokerCounters:
+class TrafficCounters:
     """Of one node, from its start."""
 
     def __init__(self) -> None:

@@ -1,7 +1,10 @@
-"""Calls to the leader of a partition, on this node or another.
+"""The one way for a node to find and call the leader of a partition, on this node or another.
 
-All calls to one node share a stream, since thousands may wait at a time, and for as long as they like.
-Pings tell a node that has nothing to say from one that is gone.
+`call` is what a feature uses. All its calls to one node share a stream, because thousands may wait
+at a time, and for as long as they like. Pings distinguish an idle node from one that is gone.
+
+Two kinds of call concern many partitions at once, and keep the methods that older releases serve:
+`list_offsets`, and the stream of watermarks, for which `connect` opens the channel.
 """
 
 from __future__ import annotations
@@ -17,22 +20,26 @@ from replication.group import GroupHost
 from replication.ports import CallFailed, Channel, ClientStream, Network, ServerStream, Service
 from replication.tasks import TaskOwner
 from replication.types import NodeId
+from streamlog.cluster.calls import PeerChannels
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.offsets import list_offsets
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.partitions import Partitions
 from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse, to_proto, to_streamlog_error
+from streamlog.v1.log_service_pb2 import ListOffsetsRequest, ListOffsetsResponse
 
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
 CALLS_MAX: Final = 200_000
 """The calls that may be open at one other node. The readers of queues alone cannot reach this."""
 PING_S: Final = 0.5
 SILENCE_S: Final = 3.0
+LIST_OFFSETS_TIMEOUT_MS: Final = 5_000.0
 
 RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
@@ -59,6 +66,7 @@ class LeaderCalls:
         self._partitions, self._network, self._on_defect = partitions, network, on_defect
         self._handlers: dict[str, tuple[type[Message], Callable[..., Any]]] = {}
         self._links: dict[NodeId, _Link] = {}
+        self._log_service = PeerChannels(network, "streamlog.v1.LogService")
         self._tasks = TaskOwner(on_defect)
 
     def register(
@@ -86,6 +94,31 @@ class LeaderCalls:
     async def stop(self) -> None:
         """Open calls to other nodes fail."""
         await self._tasks.stop()
+        await self._log_service.close()
+
+    def leader_of(self, partition: PartitionId) -> NodeId | None:
+        """Return the live node that leads the partition, or None if this node knows of none."""
+        placed = self._view.partition(*partition)
+        leader = known_leader(self._host, self._node_id, placed.group_id) if placed else None
+        return None if leader is None else leader.node_id
+
+    def connect(self, node_id: NodeId) -> Channel | None:
+        """Open a channel to a node, or return None if its address is not known."""
+        address = self._view.address_of(node_id)
+        return None if address is None else self._network.connect(address, node_id)
+
+    async def list_offsets(
+        self, leader: NodeId, request: ListOffsetsRequest
+    ) -> ListOffsetsResponse:
+        """Ask one node about many partitions that it leads. Raises StreamlogError or CallFailed."""
+        if leader == self._node_id:
+            return await list_offsets(self._partitions, request)
+        if (address := self._view.address_of(leader)) is None:
+            raise unavailable(f"the address of node {leader} is not known")
+        data = await self._log_service.call(
+            address, "ListOffsets", request.SerializeToString(), LIST_OFFSETS_TIMEOUT_MS
+        )
+        return parse(ListOffsetsResponse, data)
 
     async def call(
         self,
@@ -97,24 +130,28 @@ class LeaderCalls:
     ) -> ResponseT:
         """One try. Raises StreamlogError: the handler's, LEADER_NOT_AVAILABLE, or LEADERSHIP_LOST when
         the outcome is unknown."""
-        partition = self._view.partition(*to)
-        leader = known_leader(self._host, self._node_id, partition.group_id) if partition else None
-        if leader is None or (address := self._view.address_of(leader.node_id)) is None:
-            raise unavailable(f"no leader of {self._name_of(to)} is known")
-        if leader.node_id == self._node_id:
+        leader = self.leader_of(to)
+        if leader == self._node_id:
             response: ResponseT = await self._handle(to, method, request, owner)
             return response
-        link = self._links.get(leader.node_id)
-        if link is None or link.has_ended:
-            link = _Link(leader.node_id, self._network.connect(address, leader.node_id))
-            if self._tasks.start(link.run(), "calls to leaders") is None:
-                raise unavailable("the node is stopping")
-            self._links[leader.node_id] = link
+        if leader is None or (link := self._link_to(leader)) is None:
+            raise unavailable(f"no leader of {self._name_of(to)} is known")
         data = request.SerializeToString(deterministic=True)
         sent = CallRequest(
             method=method, topic_id=to[0], partition=to[1], request=data, owner=owner
         )
         return parse(answer, await link.call(sent))
+
+    def _link_to(self, node_id: NodeId) -> _Link | None:
+        link = self._links.get(node_id)
+        if link is None or link.has_ended:
+            if (channel := self.connect(node_id)) is None:
+                return None
+            link = _Link(node_id, channel)
+            if self._tasks.start(link.run(), "calls to leaders") is None:
+                raise unavailable("the node is stopping")
+            self._links[node_id] = link
+        return link
 
     async def _handle(
         self, to: PartitionId, method: str, request: Message, owner: Owner | None

@@ -13,13 +13,13 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from replication.group import GroupHost
-from replication.ports import Network
 from replication.tasks import TaskOwner
 from replication.types import NodeId, Replica
 from streamlog.cluster.metadata.state import Node, NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.cluster_version import KAFKA
 from streamlog.model.settings.address import CLIENTS
+from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.watermarks import LAG_S_MAX, Follower, WatermarkStream
 
@@ -54,10 +54,10 @@ class Racks:
     """Of one node."""
 
     def __init__(
-        self, node_id: int, view: ClusterView, host: GroupHost, network: Network, tasks: TaskOwner
+        self, node_id: int, view: ClusterView, host: GroupHost, calls: LeaderCalls, tasks: TaskOwner
     ) -> None:
         self._node_id, self._view, self._host = node_id, view, host
-        self._network, self._tasks = network, tasks
+        self._calls, self._tasks = calls, tasks
         self._streams: dict[NodeId, WatermarkStream] = {}
 
     def redirect(
@@ -99,15 +99,13 @@ class Racks:
             or leader == self._node_id
             or leader not in self._host.live_nodes()
             or not self._is_among(self._replicas_in(rack, partition))
-            or (address := self._view.address_of(leader)) is None
         ):
             return None
         stream = self._streams.get(leader)
         if stream is None or stream.is_closed:
             stream = WatermarkStream()
-            if not self._tasks.start(
-                stream.run(self._network.connect(address, leader)), "watermarks"
-            ):
+            channel = self._calls.connect(leader)
+            if channel is None or not self._tasks.start(stream.run(channel), "watermarks"):
                 return None
             self._streams[leader] = stream
         return stream.follow(partition)

@@ -12,28 +12,24 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Final, NamedTuple
 
 from sortedcontainers import SortedList
 
 from replication.errors import OffsetOutOfRange
-from replication.ports import Clock, Worker
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset
 from streamlog.cluster.cluster import Cluster
 from streamlog.model import batch as format_
-from streamlog.model.errors import Reason
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_set import (
     decode_payload,
-    encode_payload,
-    new_compressor,
     new_decompressor,
 )
-from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.partitions.data_plane import DataPlane
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.partitions.partition import Partition
-from streamlog.protocols.native.broker import Broker
 from streamlog.queues.core.state import Message
 from streamlog.queues.v1.leader_service_pb2 import (
     AppendRequest,
@@ -78,11 +74,9 @@ class Batch(NamedTuple):
 class Logs:
     """Of one node. Calls are tried once, and raise as `LeaderCalls.call`."""
 
-    def __init__(
-        self, calls: LeaderCalls, cluster: Cluster, broker: Broker, clock: Clock, worker: Worker
-    ) -> None:
-        self._calls, self._cluster, self._broker = calls, cluster, broker
-        self._clock, self._worker = clock, worker
+    def __init__(self, data: DataPlane, cluster: Cluster) -> None:
+        self._data, self._cluster = data, cluster
+        self._calls = calls = data.leader_calls
         self.view = cluster.view
         self._cache: OrderedDict[tuple[int, int, int], Batch] = OrderedDict()
         """By topic id, partition and base offset; oldest first."""
@@ -223,7 +217,7 @@ class Logs:
         return _response(partition, partition.readable_end, frames)
 
     async def _frames(self, partition: Partition, offset: Offset) -> bytes:
-        budget, conversions = self._broker.fetch_budget, self._broker.conversions
+        budget, conversions = self._data.fetch_budget, self._data.conversions
         await budget.take(READ_BYTES)
         try:
             stored = partition.read_nowait(offset, READ_BYTES)
@@ -234,17 +228,13 @@ class Logs:
             budget.give(READ_BYTES)
 
     async def _serve_append(self, partition: Partition, request: AppendRequest) -> AppendResponse:
-        draft = await self._worker.run(
-            partial(_draft, partition.topic_id, partition.number, request)
-        )
-        topic = self.view.topic_by_id(partition.topic_id)
-        stamps = topic is not None and topic.config.message_timestamp_type == "append"
-        stamp_ms = self._clock.wall_ms() if stamps else None
-        append = partition.append(draft, expected_end_offset=None, append_time_ms=stamp_ms)
-        if append.ready is not None:
-            await asyncio.shield(append.ready)
-        if append.error is not None and append.error.reason not in _STORED_BEFORE:
-            raise append.error
+        try:
+            await self._data.appender.append_records(
+                partition, request.records, request.producer_id, request.epoch
+            )
+        except StreamlogError as error:
+            if error.reason not in _STORED_BEFORE:
+                raise
         return AppendResponse()
 
 
@@ -279,28 +269,3 @@ async def _until_readable(partition: Partition, offset: Offset) -> None:
     finally:
         partition.unwatch(wake)
     raise unavailable("the partition's leader is changing")
-
-
-def _draft(topic_id: int, partition: int, request: AppendRequest) -> format_.BatchDraft:
-    records = request.records.records
-    times_ms = [record.timestamp_delta_ms for record in records]
-    for number, record in enumerate(records):
-        record.offset_delta, record.timestamp_delta_ms = number, times_ms[number] - times_ms[0]
-    encoded = encode_payload(request.records, new_compressor())
-    flags = format_.HAS_PRODUCER | encoded.codec << format_.CODEC_SHIFT
-    draft = format_.BatchDraft(
-        topic_id=topic_id,
-        partition=partition,
-        format_and_flags=format_.FORMAT_VERSION | flags,
-        last_offset_delta=len(records) - 1,
-        record_count=len(records),
-        first_timestamp_ms=times_ms[0],
-        max_timestamp_ms=max(times_ms),
-        uncompressed_bytes=encoded.uncompressed_bytes,
-        payload=encoded.payload,
-        payload_checksum=0,
-        producer_id=request.producer_id,
-        producer_epoch=request.epoch,
-    )
-    draft.payload_checksum = format_.payload_crc32c(draft, draft.payload)
-    return draft

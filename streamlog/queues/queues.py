@@ -8,14 +8,14 @@ from replication.log import EntryCodec
 from replication.ports import Ports, Service
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.protocols.native.broker import Broker
-from streamlog.queues.coordinator import QueueCoordinators, log_failure
+from streamlog.partitions.data_plane import DataPlane
+from streamlog.queues.coordinator import QueueCoordinators
 from streamlog.queues.holds import Holds
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
 from streamlog.queues.schedule.service import ScheduleService
 from streamlog.queues.service import QueueService
+from streamlog.serving.handlers import Handlers
 
 
 class Queues:
@@ -29,24 +29,21 @@ class Queues:
         cluster: Cluster,
         host: GroupHost,
         codec: EntryCodec,
-        broker: Broker,
+        data: DataPlane,
     ) -> None:
-        node_id, view = settings.now.node_id, cluster.view
-        self.calls = LeaderCalls(node_id, view, host, broker.partitions, ports.network, log_failure)
-        """Kafka's listener also calls the leaders of partitions through it."""
-        logs = Logs(self.calls, cluster, broker, clock, ports.worker)
+        node_id, view, calls = settings.now.node_id, cluster.view, data.leader_calls
+        logs = Logs(data, cluster)
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, logs, ports.random
         )
-        broker.queue_sampler.running = self.coordinators.running
-        self.service = QueueService(node_id, view, self.calls, self.coordinators)
-        broker.retention.gather_holds = Holds(view, self.calls).gather
+        self.service = QueueService(node_id, view, calls, self.coordinators)
+        data.retention.gather_holds = Holds(view, calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)
-        self._schedule_service = ScheduleService(view, self.calls, self.schedules)
+        self._schedule_service = ScheduleService(view, calls, self.schedules)
 
-    def services(self) -> list[Service]:
+    def services(self, handlers: Handlers) -> list[Service]:
         """For the listeners."""
-        return [self.service.service(), self._schedule_service.service(), self.calls.service()]
+        return [self.service.service(handlers), self._schedule_service.service(handlers)]
 
     async def start(self) -> None:
         """The node knows its metadata already."""
@@ -57,4 +54,3 @@ class Queues:
         """Calls that wait fail, and are repeated at other nodes."""
         await self.coordinators.stop()
         await self.schedules.stop()
-        await self.calls.stop()

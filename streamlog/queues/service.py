@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from replication.ports import Call, Service
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.forwarding import Forwarding, guarded
+from streamlog.coordinators.forwarding import Forwarding
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
 from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
@@ -44,6 +44,7 @@ from streamlog.queues.v1.leader_service_pb2 import (
 )
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.error_mapping import parse
+from streamlog.serving.handlers import Handlers
 from streamlog.v1 import queue_service_pb2 as pb
 
 SERVICE: Final = "streamlog.v1.QueueService"
@@ -97,11 +98,10 @@ class QueueService(Forwarding[QueueCoordinator]):
         calls.register("ListQueues", pb.ListQueuesRequest, self._answer_list)
         calls.register("Holds", HoldsRequest, self._answer_holds)
 
-    def service(self) -> Service:
-        """For the listeners."""
-        handlers = {name: partial(self.forward, name) for name in _METHODS}
-        unary = {**handlers, "ListQueues": partial(self._list)}
-        return Service(SERVICE, {name: partial(guarded, each) for name, each in unary.items()}, {})
+    def service(self, handlers: Handlers) -> Service:
+        """Return QueueService for the listeners."""
+        unary = {name: handlers.of_bytes(partial(self.forward, name)) for name in _METHODS}
+        return Service(SERVICE, {**unary, "ListQueues": handlers.of_bytes(self._list)}, {})
 
     # At the node that took the call.
 

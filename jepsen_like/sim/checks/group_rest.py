@@ -18,7 +18,7 @@ def coordinators(cluster: SimCluster) -> list[tuple[NodeId, GroupCoordinator]]:
     found: list[tuple[NodeId, GroupCoordinator]] = []
     for node in cluster.nodes.values():
         life = node.life
-        member = life.node.member if life is not None and node.is_serving else None
+        member = life.node.parts if life is not None and node.is_serving else None
         if member is not None:
             found += ((node.node_id, each) for each in member.consumer_groups.coordinators())
     return found
@@ -96,7 +96,7 @@ def _not_owned(cluster: SimCluster, group: Group) -> str | None:
     counts = {view.name: view.partition_count for view in group.topics.values()}
     for node in cluster.nodes.values():
         life = node.life
-        member = life.node.member if life is not None and node.is_serving else None
+        member = life.node.parts if life is not None and node.is_serving else None
         for name, count in counts.items():
             topic = member.cluster.view.topic(name) if member is not None else None
             if topic is not None and len(topic.partitions) != count:

@@ -45,8 +45,8 @@ def settled(cluster: SimCluster) -> str | None:
 
 def _queues_behind(cluster: SimCluster) -> str | None:
     for node in cluster.members():
-        member = None if node.life is None else node.life.node.member
-        hosts = (member.queues.coordinators, member.queues.schedules) if member else ()
+        parts = None if node.life is None else node.life.node.parts
+        hosts = (parts.queues.coordinators, parts.queues.schedules) if parts else ()
         for each in (each for host in hosts for each in host.coordinators()):
             if each.applied != each.group.commit_end:
                 return f"queues on node {node.node_id} are replayed only up to {each.applied}"
@@ -56,8 +56,8 @@ def _queues_behind(cluster: SimCluster) -> str | None:
 def _absent(cluster: SimCluster) -> str | None:
     """A replica that the metadata, as any node knows it, places on a node that has it not (yet)."""
     for node in cluster.members():
-        member = None if node.life is None else node.life.node.member
-        state = None if member is None else member.cluster.view.state
+        parts = None if node.life is None else node.life.node.parts
+        state = None if parts is None else parts.cluster.view.state
         if state is None:
             return f"node {node.node_id} does not know the metadata"
         for topic in state.topics.values():

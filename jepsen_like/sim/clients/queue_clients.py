@@ -95,8 +95,8 @@ class QueueClients:
     def _depose(self) -> None:
         """Other faults seldom meet a dead letter on its way."""
         for node in self._cluster.running():
-            if node.is_serving and node.life and (member := node.life.node.member):
-                for each in member.queues.coordinators.coordinators():
+            if node.is_serving and node.life and (parts := node.life.node.parts):
+                for each in parts.queues.coordinators.coordinators():
                     if each.leads:
                         node.life.loop.create_task(self._hand_over(each.group))
 

@@ -171,8 +171,8 @@ class MembershipFaults:
         operations = _operations(node)
         if operations is None or node.life is None:
             return False
-        member = node.life.node.member
-        state = None if member is None else member.cluster.view.state
+        parts = node.life.node.parts
+        state = None if parts is None else parts.cluster.view.state
         if state is None:
             return False
         retired = [each.node_id for each in self._cluster.nodes.values() if each.retired]
@@ -214,5 +214,5 @@ def _operations(node: SimNode) -> Operations | None:
     """Of a node that serves."""
     if not node.is_serving or node.life is None:
         return None
-    member = node.life.node.member
-    return None if member is None else member.cluster.operations
+    parts = node.life.node.parts
+    return None if parts is None else parts.cluster.operations

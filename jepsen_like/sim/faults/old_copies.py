@@ -48,9 +48,9 @@ class OldCopies:
     def _strike(self, rng: random.Random) -> Heal | None:
         node, copy = self._node, self._copy
         if copy is None:
-            member = node.life.node.member if node.life is not None and node.is_serving else None
-            if member is not None:
-                self._copy = _Copy(node.disk.crash_image(rng), member.store.journal.last_lsn)
+            parts = node.life.node.parts if node.life is not None and node.is_serving else None
+            if parts is not None:
+                self._copy = _Copy(node.disk.crash_image(rng), parts.store.journal.last_lsn)
             return None
         if node.retired or not all(
             _heard_lsn(other.disk, node.node_id) > copy.lsn

@@ -19,13 +19,13 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import UNLIMITED
 from streamlog.model.version import VERSION
 from streamlog.node.calls import CallCounters
-from streamlog.node.member import Member
 from streamlog.node.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.metrics.measured_disk import OPERATIONS
 from streamlog.node.metrics.samples import Samples
 from streamlog.node.metrics.survey import Survey, Use, worst
-from streamlog.partitions.counters import BrokerCounters
+from streamlog.node.parts import NodeParts
+from streamlog.partitions.counters import TrafficCounters
 
 
 def sample_counters(samples: Samples, counters: NodeCounters) -> None:
@@ -34,17 +34,17 @@ def sample_counters(samples: Samples, counters: NodeCounters) -> None:
     _sample_calls(samples, counters.calls)
     samples.number("streamlog_connections_open", counters.connections)
     samples.number("streamlog_connections_limit", counters.connections_max)
-    broker = counters.broker
+    traffic = counters.traffic
     failed_logins = 0
-    for (method, reason), count in sorted(broker.refused.items()):
+    for (method, reason), count in sorted(traffic.refused.items()):
         samples.number("streamlog_node_errors_total", count, method, reason)
         failed_logins += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
     # Told from 0 on: Prometheus sees no increase in a series that begins with a burst.
     samples.number("streamlog_logins_failed_total", failed_logins)
-    samples.milliseconds("streamlog_produce_latency_seconds", broker.produce_ms)
-    samples.milliseconds("streamlog_commit_latency_seconds", broker.commit_ms)
-    samples.number("streamlog_fetch_disk_reads_total", broker.disk_fetches)
-    samples.number("streamlog_budget_waits_total", broker.stream_budget_waits, "produce_stream")
+    samples.milliseconds("streamlog_produce_latency_seconds", traffic.produce_ms)
+    samples.milliseconds("streamlog_commit_latency_seconds", traffic.commit_ms)
+    samples.number("streamlog_fetch_disk_reads_total", traffic.disk_fetches)
+    samples.number("streamlog_budget_waits_total", traffic.stream_budget_waits, "produce_stream")
     for operation in OPERATIONS:
         samples.milliseconds(
             "streamlog_fsync_seconds", counters.disk.durable_ms[operation], operation
@@ -73,13 +73,13 @@ def _sample_calls(samples: Samples, calls: CallCounters) -> None:
 def sample_member(
     samples: Samples,
     config: NodeConfig,
-    member: Member,
+    parts: NodeParts,
     survey: Survey,
     counters: NodeCounters,
     monotonic_ms: float,
 ) -> None:
     """A node that takes part in its cluster; `config` holds its settings as they are now."""
-    view = member.cluster.view
+    view = parts.cluster.view
     samples.number(
         "streamlog_node_info",
         1,
@@ -88,25 +88,25 @@ def sample_member(
         config.rack,
         VERSION,
     )
-    clock = member.clock
+    clock = parts.clock
     samples.number("streamlog_node_clock_ahead_seconds", clock.own_ahead_ms / 1_000)
     samples.number("streamlog_node_clock_certain", clock.deletion_time_ms() is not None)
     for usage in Usage:
-        throttled_s = member.access.quotas.throttled_ms[usage] / 1_000
+        throttled_s = parts.access.quotas.throttled_ms[usage] / 1_000
         samples.number("streamlog_quota_throttled_seconds_total", throttled_s, usage.value)
-    _sample_topics(samples, counters.broker, view)
-    _sample_budgets(samples, member)
-    _sample_storage(samples, member, config)
-    _sample_damage(samples, member)
+    _sample_topics(samples, counters.traffic, view)
+    _sample_budgets(samples, parts)
+    _sample_storage(samples, parts, config)
+    _sample_damage(samples, parts)
     _sample_use(samples, view, survey)
-    _sample_partitions(samples, member, survey)
-    _sample_replication(samples, member)
-    _sample_groups(samples, member, config, monotonic_ms)
-    _sample_queues(samples, member)
-    _sample_cluster(samples, member, NodeId(config.node_id))
+    _sample_partitions(samples, parts, survey)
+    _sample_replication(samples, parts)
+    _sample_groups(samples, parts, config, monotonic_ms)
+    _sample_queues(samples, parts)
+    _sample_cluster(samples, parts, NodeId(config.node_id))
 
 
-def _sample_topics(samples: Samples, counters: BrokerCounters, view: ClusterView) -> None:
+def _sample_topics(samples: Samples, counters: TrafficCounters, view: ClusterView) -> None:
     counters.prune(lambda topic_id: view.topic_by_id(topic_id) is not None)
     for topic_id, counted in counters.topics():
         topic = view.topic_by_id(topic_id)
@@ -124,32 +124,32 @@ def _sample_topics(samples: Samples, counters: BrokerCounters, view: ClusterView
             samples.number(name, value, topic.name)
 
 
-def _sample_budgets(samples: Samples, member: Member) -> None:
-    broker, replication = member.broker, member.groups.budget
-    subscribe = member.gateway.large_budget
+def _sample_budgets(samples: Samples, parts: NodeParts) -> None:
+    data, replication = parts.data, parts.raft.budget
+    subscribe = parts.native.records.large_budget
     for name, used, limit in (
-        ("produce", broker.produce_budget.used, broker.produce_budget.limit),
-        ("fetch", broker.fetch_budget.used, broker.fetch_budget.limit),
+        ("produce", data.produce_budget.used, data.produce_budget.limit),
+        ("fetch", data.fetch_budget.used, data.fetch_budget.limit),
         ("subscribe", subscribe.used, subscribe.limit),
         ("uncommitted", replication.uncommitted_bytes, replication.uncommitted_max),
         ("received", replication.unsynced_bytes, replication.unsynced_max),
     ):
         samples.number("streamlog_budget_used_bytes", used, name)
         samples.number("streamlog_budget_limit_bytes", limit, name)
-    samples.number("streamlog_budget_waits_total", broker.produce_budget.waits, "produce")
-    samples.number("streamlog_budget_waits_total", broker.fetch_budget.waits, "fetch")
+    samples.number("streamlog_budget_waits_total", data.produce_budget.waits, "produce")
+    samples.number("streamlog_budget_waits_total", data.fetch_budget.waits, "fetch")
     samples.number("streamlog_budget_waits_total", subscribe.waits, "subscribe")
 
 
-def _sample_storage(samples: Samples, member: Member, config: NodeConfig) -> None:
-    store = member.store
+def _sample_storage(samples: Samples, parts: NodeParts, config: NodeConfig) -> None:
+    store = parts.store
     counters, journal, settings = store.counters, store.journal, store.settings
     files = store.segment_logs.resources.files
     for name, value in (
         ("streamlog_storage_appended_bytes_total", counters.appended_bytes),
         ("streamlog_storage_direct_bytes_total", counters.direct_bytes),
         ("streamlog_storage_unwritten_bytes", store.unwritten_bytes),
-        ("streamlog_storage_oldest_write_seconds", member.groups.oldest_write_ms / 1_000),
+        ("streamlog_storage_oldest_write_seconds", parts.raft.oldest_write_ms / 1_000),
         ("streamlog_journal_flushes_total", counters.flushes),
         ("streamlog_journal_frames_total", counters.frames),
         ("streamlog_journal_live_bytes", journal.live_bytes),
@@ -174,8 +174,8 @@ def _sample_storage(samples: Samples, member: Member, config: NodeConfig) -> Non
         samples.number("streamlog_storage_written_bytes_total", written, file)
 
 
-def _sample_damage(samples: Samples, member: Member) -> None:
-    damage, scrubber = member.store.damage, member.cluster.scrubber
+def _sample_damage(samples: Samples, parts: NodeParts) -> None:
+    damage, scrubber = parts.store.damage, parts.cluster.scrubber
     for name, value in (
         ("streamlog_storage_damaged_ranges", len(damage.open)),
         ("streamlog_storage_damaged_ranges_found_total", damage.found),
@@ -204,7 +204,7 @@ def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
         samples.number("streamlog_topic_replicas", use.replicas, name)
 
 
-def _sample_partitions(samples: Samples, member: Member, survey: Survey) -> None:
+def _sample_partitions(samples: Samples, parts: NodeParts, survey: Survey) -> None:
     for state, count in (
         ("led", survey.led),
         ("followed", survey.followed),
@@ -217,24 +217,24 @@ def _sample_partitions(samples: Samples, member: Member, survey: Survey) -> None
         ("unheard", survey.unheard),
         ("installing", survey.installing),
         ("missing", survey.missing),
-        ("lost", len(member.cluster.lost_replicas)),
+        ("lost", len(parts.cluster.lost_replicas)),
     ):
         samples.number("streamlog_partitions_not_caught_up", count, reason)
     samples.number("streamlog_partitions_under_replicated", survey.under_replicated)
     samples.number("streamlog_replication_own_lag_records", sum(survey.own_lag.values()))
     for (topic_id, number), lag in worst(survey.lag_of_led):
-        topic = member.cluster.view.topic_by_id(topic_id)
+        topic = parts.cluster.view.topic_by_id(topic_id)
         if topic is not None:
             samples.number(
                 "streamlog_replication_partition_lag_records", lag, topic.name, str(number)
             )
-    for node_id in member.cluster.view.other_nodes():
+    for node_id in parts.cluster.view.other_nodes():
         lag = survey.lag_by_node.get(node_id, 0)
         samples.number("streamlog_replication_lag_records", lag, str(node_id))
 
 
-def _sample_replication(samples: Samples, member: Member) -> None:
-    groups = member.groups
+def _sample_replication(samples: Samples, parts: NodeParts) -> None:
+    groups = parts.raft
     for node_id, (connected, queued_bytes) in sorted(groups.peer_queues().items()):
         samples.number("streamlog_replication_peer_connected", connected, str(node_id))
         samples.number("streamlog_replication_queue_bytes", queued_bytes, str(node_id))
@@ -251,9 +251,9 @@ def _sample_replication(samples: Samples, member: Member) -> None:
 
 
 def _sample_groups(
-    samples: Samples, member: Member, config: NodeConfig, monotonic_ms: float
+    samples: Samples, parts: NodeParts, config: NodeConfig, monotonic_ms: float
 ) -> None:
-    watch = member.broker.group_watch
+    watch = parts.native.group_watch
     counters, report = watch.counters, watch.latest
     samples.number("streamlog_groups_commits_total", counters.commits)
     samples.number("streamlog_groups_committed_positions_total", counters.committed_positions)
@@ -276,15 +276,15 @@ def _sample_groups(
         samples.number("streamlog_group_total_lag_records", group.records, group.group)
         samples.number("streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group)
     for each in report.partitions:
-        topic = member.cluster.view.topic_by_id(each.partition.topic_id)
+        topic = parts.cluster.view.topic_by_id(each.partition.topic_id)
         if topic is not None:
             labels = (each.group, topic.name, str(each.partition.partition))
             samples.number("streamlog_group_lag_records", each.records, *labels)
             samples.number("streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels)
 
 
-def _sample_queues(samples: Samples, member: Member) -> None:
-    queues = member.queues.coordinators.running()
+def _sample_queues(samples: Samples, parts: NodeParts) -> None:
+    queues = parts.queues.coordinators.running()
     samples.number("streamlog_queues", len(queues))
     for queue in heapq.nlargest(QUEUES_SHOWN, queues, key=lambda each: each.open_count):
         status = queue.description().status
@@ -310,9 +310,9 @@ def _sample_queues(samples: Samples, member: Member) -> None:
             samples.number(name, value, queue.name)
 
 
-def _sample_cluster(samples: Samples, member: Member, node_id: NodeId) -> None:
-    view, metadata = member.cluster.view, member.groups.groups.get(METADATA_GROUP)
-    live = member.groups.live_nodes()
+def _sample_cluster(samples: Samples, parts: NodeParts, node_id: NodeId) -> None:
+    view, metadata = parts.cluster.view, parts.raft.groups.get(METADATA_GROUP)
+    live = parts.raft.live_nodes()
     samples.number("streamlog_metadata_applied_offset", view.metadata_offset)
     if metadata is not None:
         samples.number("streamlog_metadata_commit_offset", metadata.commit_end)

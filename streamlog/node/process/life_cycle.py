@@ -139,7 +139,7 @@ def _check_audit_file(path: str, data_directory: Path) -> None:
 
 
 def _is_removed(node: Node, node_id: int) -> bool:
-    state = None if node.member is None else node.member.cluster.view.state
+    state = None if node.parts is None else node.parts.cluster.view.state
     return state is not None and node_id in state.removed_nodes
 
 

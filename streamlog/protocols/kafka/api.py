@@ -16,12 +16,13 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import Groups
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.counters import TrafficCounters
+from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.racks import Redirects
 from streamlog.protocols.kafka.codec import Message, MessageT
 from streamlog.protocols.kafka.groups.reset_audit import ResetAudit
 from streamlog.protocols.kafka.share.state import ShareConsumer
-from streamlog.protocols.native.broker import Broker
+from streamlog.protocols.native.api import NativeApi
 from streamlog.queues.queues import Queues
 
 ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
@@ -37,15 +38,16 @@ class Parts:
 
     settings: LiveSettings
     cluster: Cluster
-    group_host: GroupHost
-    groups: Groups
-    broker: Broker
+    raft: GroupHost
+    consumer_groups: Groups
+    data: DataPlane
     queues: Queues
+    native: NativeApi
     clock: ClusterClock
     random: Random
     network: Network
     worker: Worker
-    counters: BrokerCounters
+    counters: TrafficCounters
 
 
 @dataclass(slots=True)

@@ -59,7 +59,7 @@ class KafkaService:
             invariant(api.name in KAFKA_RULES, "an API has no rule", api=api.name)
         methods = {
             name: (f"/{service.name}/{name}", handler)
-            for service in (*parts.broker.services(), parts.queues.service.service())
+            for service in parts.native.services
             for name, handler in access.control.guarded(service).unary.items()
         }
         settings = parts.settings

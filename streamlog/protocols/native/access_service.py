@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from replication.ports import Call, StreamHandler
+from replication.ports import Call, Service, StreamHandler
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.access import check_user
@@ -16,6 +16,7 @@ from streamlog.cluster.metadata.stored_access import entries_from_proto, entries
 from streamlog.model.access.access_mapping import access_decision_to_proto
 from streamlog.model.access.entries import OPERATIONS, AccessEntry, ResourceType, without_secrets
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.serving.handlers import Handlers
 from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import access_service_pb2 as pb
 
@@ -28,7 +29,20 @@ class AccessService:
 
     def __init__(self, cluster: Cluster, authentication: str, login: StreamHandler) -> None:
         self._cluster, self._view, self._authentication = cluster, cluster.view, authentication
-        self.login = login
+        self._login = login
+
+    def service(self, handlers: Handlers) -> Service:
+        """Return AccessService for the listeners."""
+        return Service(
+            "streamlog.v1.AccessService",
+            unary={
+                "WhoAmI": handlers.with_call(pb.WhoAmIRequest, self.who_am_i),
+                "DescribeAccess": handlers.unary(pb.DescribeAccessRequest, self.describe),
+                "AlterAccess": handlers.with_call(pb.AlterAccessRequest, self.alter),
+                "CheckAccess": handlers.unary(pb.CheckAccessRequest, self.check),
+            },
+            streams={"Login": self._login},
+        )
 
     @property
     def _entries(self) -> Mapping[str, AccessEntry]:

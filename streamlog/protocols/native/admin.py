@@ -14,7 +14,7 @@ from streamlog.v1 import admin_service_pb2 as pb
 PAGE_SIZE_MAX = 1_000
 
 
-class AdminService:
+class TopicService:
     """Administration of topics and of the cluster."""
 
     def __init__(self, cluster: Cluster, metadata: MetadataService) -> None:

@@ -33,7 +33,7 @@ from streamlog.cluster.metadata.checks import RACK_CHARACTERS_MAX
 from streamlog.model.batch import FORMAT_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.conversion import Conversions
-from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.fetch_pace import FetchPace
 from streamlog.partitions.partition import Partition, Run
 from streamlog.partitions.partitions import Partitions
@@ -90,11 +90,11 @@ class FetchService:
         partitions: Partitions,
         racks: Racks,
         disk_budget: ByteBudget,
-        counters: BrokerCounters,
+        counters: TrafficCounters,
         appended_bytes: Callable[[], int] = lambda: 0,
-        worker: Worker | None = None,
+        conversions: Conversions | None = None,
     ) -> None:
-        self.conversions = Conversions(worker or Worker())
+        self.conversions = conversions or Conversions(Worker())
         self.partitions = partitions
         self.racks = racks
         self.counters = counters

@@ -16,20 +16,16 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from dataclasses import dataclass
+from functools import partial
 
 from replication.errors import ReplicationError
 from replication.ports import Clock, PrincipalKind, ServerStream
-from streamlog.cluster.view import ClusterView
-from streamlog.model.batch import DEDUPLICATE
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import check_not_internal
-from streamlog.partitions.compression import BatchRecoder
-from streamlog.partitions.counters import BrokerCounters
-from streamlog.partitions.deduplication import Deduplicator
+from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.append import PendingAppend
+from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.partition import Append, Partition
-from streamlog.partitions.partitions import Partitions
 from streamlog.partitions.record_ids import topic_holder
-from streamlog.partitions.timestamps import check_timestamps
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_proto
 from streamlog.serving.results import Results
@@ -46,45 +42,23 @@ PartitionKey = tuple[int, int]
 
 
 @dataclass(slots=True)
-class _Pending:
-    """One request that is not answered yet."""
+class _Unanswered:
+    """One batch whose result has not been sent yet."""
 
     request_id: int
     size_bytes: int
     partition: Partition | None
-    append: Append
-    records: int
+    pending: PendingAppend
     received_ms: float
-    """When it was read, monotonic."""
-    proposed_ms: float
-    settled: bool = False
-    failure: BaseException | None = None
+    """When the batch was read, on the monotonic clock."""
 
 
 class ProduceService:
     """Serves Produce streams."""
 
-    def __init__(
-        self,
-        view: ClusterView,
-        partitions: Partitions,
-        validator: BatchValidator,
-        recoder: BatchRecoder,
-        clock: Clock,
-        node_budget: ByteBudget,
-        stream_budget_bytes: int,
-        counters: BrokerCounters,
-        deduplicator: Deduplicator,
-    ) -> None:
-        self.view = view
-        self.partitions = partitions
-        self.validator = validator
-        self.recoder = recoder
-        self.clock = clock
-        self.node_budget = node_budget
-        self.stream_budget_bytes = stream_budget_bytes
-        self.counters = counters
-        self.deduplicator = deduplicator
+    def __init__(self, settings: LiveSettings, data: DataPlane, clock: Clock) -> None:
+        self.settings, self.data, self.clock = settings, data, clock
+        self.validator = BatchValidator()
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until the client has no more and all is answered."""
@@ -93,10 +67,10 @@ class ProduceService:
 
 class _ProduceStream:
     def __init__(self, service: ProduceService, stream: ServerStream) -> None:
-        self._service = service
-        self._partitions = service.partitions.for_call(stream.call)
-        self._budget = ByteBudget(service.stream_budget_bytes)
-        self._queues: dict[PartitionKey, deque[_Pending]] = {}
+        self._service, self._data = service, service.data
+        self._partitions = service.data.partitions.for_call(stream.call)
+        self._budget = ByteBudget(service.settings.now.connection_inflight_bytes)
+        self._queues: dict[PartitionKey, deque[_Unanswered]] = {}
         self._results: Results[log_service_pb2.ProduceResult] = Results(
             stream, log_service_pb2.ProduceResponse
         )
@@ -107,7 +81,7 @@ class _ProduceStream:
         try:
             await self._results.serve(self._read())
         finally:
-            self._service.counters.stream_budget_waits += self._budget.waits
+            self._data.counters.stream_budget_waits += self._budget.waits
 
     # Reading.
 
@@ -125,7 +99,7 @@ class _ProduceStream:
                 size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
                 await self._budget.take(size)
                 try:
-                    await self._service.node_budget.take(size, self._user)
+                    await self._data.produce_budget.take(size, self._user)
                 except asyncio.CancelledError:
                     self._budget.give(size)
                     raise
@@ -140,51 +114,30 @@ class _ProduceStream:
         partition: Partition | None = None
         try:
             partition = self._partitions.find_leader(*key)
-            append = self._append(partition, entry)
+            pending = self._append(partition, entry)
         except (StreamlogError, ReplicationError) as error:
-            append = Append(None, error=self._explain(partition, error))
-        pending = _Pending(
-            entry.request_id,
-            size_bytes,
-            partition,
-            append,
-            entry.batch.record_count - append.left_out,
-            received_ms,
-            self._service.clock.monotonic_ms(),
-        )
+            pending = PendingAppend(Append(None, error=self._explain(partition, error)))
         self._results.expect()
         queue = self._queues.get(key)
         if queue is None:
             queue = self._queues[key] = deque()
-        queue.append(pending)
-        if append.ready is None or append.ready.done():
-            self._settle(key, pending)
-        else:
-            append.ready.add_done_callback(lambda _: self._settle(key, pending))
+        queue.append(_Unanswered(entry.request_id, size_bytes, partition, pending, received_ms))
+        pending.when_settled(partial(self._answer_settled, key))
 
-    def _append(self, partition: Partition, entry: log_service_pb2.ProduceEntry) -> Append:
-        topic = self._service.view.topic_by_id(entry.topic_id)
-        if topic is None:
-            raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {entry.topic_id}")
-        check_not_internal(topic.name)
+    def _append(self, partition: Partition, entry: log_service_pb2.ProduceEntry) -> PendingAppend:
+        appender = self._data.appender
+        config = appender.config_of(entry.topic_id)
         draft = self._service.validator.validate(
             entry.batch,
             topic_id=entry.topic_id,
-            max_batch_bytes=topic.config.max_batch_bytes,
+            max_batch_bytes=config.max_batch_bytes,
             from_gateway=self._from_gateway,
         )
-        draft = self._service.recoder.recode(draft, topic.config)
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
-        now_ms = self._service.clock.wall_ms()
-        if draft.format_and_flags & DEDUPLICATE:
-            holder = topic_holder(entry.topic_id) if self._from_gateway else self._user
-            return self._service.deduplicator.append(
-                partition, draft, topic.config, expected, now_ms, holder
-            )
-        stamp = now_ms if topic.config.message_timestamp_type == "append" else None
-        if stamp is None:
-            check_timestamps(draft, topic.config, now_ms)
-        return partition.append(draft, expected_end_offset=expected, append_time_ms=stamp)
+        holder = topic_holder(entry.topic_id) if self._from_gateway else self._user
+        return appender.append(
+            partition, draft, config, expected_end_offset=expected, id_holder=holder
+        )
 
     def _explain(self, partition: Partition | None, error: BaseException) -> StreamlogError:
         if partition is None:
@@ -194,42 +147,30 @@ class _ProduceStream:
 
     # Answering.
 
-    def _settle(self, key: PartitionKey, pending: _Pending) -> None:
-        pending.settled = True
-        ready = pending.append.ready
+    def _answer_settled(self, key: PartitionKey) -> None:
+        """Send the partition's results, as far as they are settled in the order of the requests."""
         now_ms = self._service.clock.monotonic_ms()
-        if ready is not None:
-            pending.failure = ready.exception()
-            if pending.failure is None:
-                self._service.counters.commit_ms.add(now_ms - pending.proposed_ms)
         queue = self._queues[key]
-        while queue and queue[0].settled:
+        while queue and queue[0].pending.is_settled:
             head = queue.popleft()
             self._results.add(self._result(head))
-            self._service.counters.produce_ms.add(now_ms - head.received_ms)
+            self._data.counters.produce_ms.add(now_ms - head.received_ms)
             self._budget.give(head.size_bytes)
-            self._service.node_budget.give(head.size_bytes, self._user)
+            self._data.produce_budget.give(head.size_bytes, self._user)
         if not queue:
             del self._queues[key]
 
-    def _result(self, pending: _Pending) -> log_service_pb2.ProduceResult:
-        append, partition = pending.append, pending.partition
-        result = log_service_pb2.ProduceResult(request_id=pending.request_id, append_time_ms=-1)
+    def _result(self, batch: _Unanswered) -> log_service_pb2.ProduceResult:
+        append, partition = batch.pending.append, batch.partition
+        result = log_service_pb2.ProduceResult(request_id=batch.request_id, append_time_ms=-1)
         if partition is not None:
             result.leader_term = partition.group.term
             result.log_start_offset = partition.group.start
-        error = append.error
-        if pending.failure is not None:
-            error = self._explain(partition, pending.failure)
-        counters = self._service.counters
-        if error is not None:
-            counters.refuse("LogService/Produce", error.reason.name)
+        if batch.pending.error is not None:
+            error = self._explain(partition, batch.pending.error)
+            self._data.counters.refuse("LogService/Produce", error.reason.name)
             result.error.CopyFrom(to_proto(error))
         else:
-            assert partition is not None
-            topic = counters.topic(partition.topic_id)
-            size_bytes = pending.size_bytes - ENTRY_OVERHEAD_BYTES
-            topic.acknowledged(pending.records, size_bytes, duplicate=append.duplicate)
             result.base_offset = append.base_offset
             result.append_time_ms = append.append_time_ms
             result.duplicate = append.duplicate

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from replication.ports import Call, Service
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.forwarding import Forwarding, guarded
+from streamlog.coordinators.forwarding import Forwarding
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_set import HEADERS_MAX
@@ -29,6 +29,7 @@ from streamlog.queues.topics import require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.schedules_pb2 import ScheduleEntry
 from streamlog.serving.error_mapping import parse
+from streamlog.serving.handlers import Handlers
 from streamlog.v1 import schedule_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
@@ -49,9 +50,9 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         for name, method in _METHODS.items():
             calls.register_with_owner(name, method.request, partial(self._answer, method))
 
-    def service(self) -> Service:
+    def service(self, handlers: Handlers) -> Service:
         """For the listeners."""
-        unary = {name: partial(guarded, partial(self._forward, name)) for name in _METHODS}
+        unary = {name: handlers.of_bytes(partial(self._forward, name)) for name in _METHODS}
         return Service(SERVICE, unary, {})
 
     async def _forward(self, name: str, call: Call, data: bytes) -> bytes:

@@ -36,7 +36,7 @@ class CountingNode:
         return None
 
     @property
-    def member(self) -> None:
+    def parts(self) -> None:
         return None
 
     @property

@@ -17,8 +17,8 @@ from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.member import Member
 from streamlog.node.node import Node, build_node
+from streamlog.node.parts import NodeParts
 
 T = TypeVar("T")
 PATIENCE_S = 120.0
@@ -82,12 +82,12 @@ class NodeWorld:
     def node(self, number: int) -> SimNode:
         return self.cluster.nodes[NodeId(number)]
 
-    def parts(self, number: int) -> Member:
+    def parts(self, number: int) -> NodeParts:
         life = self.node(number).life
         assert life is not None
         assert isinstance(life.node, Node)
-        assert life.node.member is not None
-        return life.node.member
+        assert life.node.parts is not None
+        return life.node.parts
 
     def channel(self, number: int) -> SimChannel:
         if number not in self.channels:

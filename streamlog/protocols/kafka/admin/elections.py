@@ -50,7 +50,7 @@ class Elections:
 
     def __init__(self, parts: Parts, access: Access) -> None:
         self._parts, self._access = parts, access
-        parts.queues.calls.register(_METHOD, Empty, self._hand_over)
+        parts.data.leader_calls.register(_METHOD, Empty, self._hand_over)
 
     async def elect(self, request: Request[ElectLeadersRequest]) -> ElectLeadersResponse:
         """An answer for all partitions leaves out those that need no election, as in Kafka."""
@@ -97,7 +97,7 @@ class Elections:
         return ErrorCode.REQUEST_TIMED_OUT, "the election did not end in time"
 
     def _leader_of(self, partition: Partition) -> int | None:
-        host, node_id = self._parts.group_host, self._parts.settings.now.node_id
+        host, node_id = self._parts.raft, self._parts.settings.now.node_id
         leader = known_leader(host, node_id, partition.group_id)
         return leader.node_id if leader else None
 
@@ -123,7 +123,7 @@ class Elections:
         await asyncio.sleep(0)
         try:
             to = partition.topic_id, partition.number
-            await self._parts.queues.calls.call(to, _METHOD, Empty(), Empty)
+            await self._parts.data.leader_calls.call(to, _METHOD, Empty(), Empty)
         except StreamlogError as error:
             failed(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
             return

@@ -24,7 +24,7 @@ POLL_S: Final = 0.01
 
 async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float) -> None:
     """Return when each partition has a leader or lacks the majority to elect one, or after `wait_ms`."""
-    host, node_id = parts.group_host, parts.settings.now.node_id
+    host, node_id = parts.raft, parts.settings.now.node_id
     live = host.live_nodes()
     with suppress(TimeoutError):
         async with asyncio.timeout(wait_ms / 1_000):
@@ -55,14 +55,14 @@ def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool
 
 def _was_never_led(parts: Parts, partition: Partition) -> bool:
     """As far as this node knows. Every leader begins its term with an entry in the log."""
-    replica = parts.group_host.groups.get(partition.group_id)
+    replica = parts.raft.groups.get(partition.group_id)
     is_empty = replica is None or replica.log.end.end == 0
-    return is_empty and parts.group_host.leader_of(partition.group_id) is None
+    return is_empty and parts.raft.leader_of(partition.group_id) is None
 
 
 def _can_elect(parts: Parts, partition: Partition) -> bool:
     """A deleted partition, or one with at most half of its replicas on live nodes, cannot."""
     if parts.cluster.view.topic_by_id(partition.topic_id) is None:
         return False
-    live = parts.group_host.live_nodes()
+    live = parts.raft.live_nodes()
     return 2 * sum(node in live for node in partition.node_ids) > len(partition.replicas)

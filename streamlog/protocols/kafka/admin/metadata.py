@@ -58,7 +58,7 @@ def brokers(
     parts: Parts, listener: str, *, with_dead: bool = False
 ) -> list[tuple[NodeId, str, int, str | None]]:
     """Return id, host, port and rack of the nodes that have this listener, by default the live ones."""
-    live = parts.group_host.live_nodes()
+    live = parts.raft.live_nodes()
     return [
         (node.node_id, host_of(at), port_of(at), node.rack or None)
         for node in parts.cluster.view.nodes()
@@ -78,7 +78,7 @@ async def describe_cluster(
             else ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
             error_message="every node is a broker: give it as bootstrap.servers",
         )
-    live = parts.group_host.live_nodes()
+    live = parts.raft.live_nodes()
     answer = DescribeClusterResponse(
         cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.now.node_id,
@@ -207,7 +207,7 @@ class Describer:
         self._parts = parts
         self.brokers = brokers(parts, listener)
         self._reachable = {node_id for node_id, *_ in self.brokers}
-        self._live = parts.group_host.live_nodes()
+        self._live = parts.raft.live_nodes()
         self._entries = 0
         self._encoded: dict[tuple[int, ...], bytes] = {}
 
@@ -216,7 +216,7 @@ class Describer:
 
         A topic that awaits its first leaders has an error and no partitions.
         """
-        host, node_id = self._parts.group_host, self._parts.settings.now.node_id
+        host, node_id = self._parts.raft, self._parts.settings.now.node_id
         leaders, leaderless = [], []
         for partition in topic.partitions:
             await self._count_entry()

@@ -44,7 +44,7 @@ async def describe_quorum(
 async def _metadata_partition(parts: Parts) -> quorum.PartitionData:
     """Only the leader knows how far each replica is, so this node asks all of them whether they have
     what it knows to be committed. A replica that does not confirm it has an unknown position."""
-    host, offset = parts.group_host, parts.cluster.view.metadata_offset
+    host, offset = parts.raft, parts.cluster.view.metadata_offset
     group = host.groups.get(METADATA_GROUP)
     leader = known_leader(host, parts.settings.now.node_id, METADATA_GROUP)
     if group is None or leader is None:

@@ -47,7 +47,7 @@ async def list_groups(
     states = {each.lower() for each in request.body.states_filter}
     types = {each.lower() for each in request.body.types_filter}
     listed: list[ListedGroup] = []
-    for coordinator in parts.groups.coordinators():
+    for coordinator in parts.consumer_groups.coordinators():
         if coordinator.group.role is not Role.LEADER:
             continue
         try:
@@ -84,7 +84,7 @@ async def _describe(
     await asyncio.sleep(0)  # A request may have thousands of groups.
     try:
         request.call.permit.require(name)
-        group = await parts.broker.group_coordinators.call(
+        group = await parts.native.group_coordinators.call(
             name, lambda at: at.read(lambda state: state.groups.get(name))
         )
     except StreamlogError as error:

@@ -73,7 +73,7 @@ class ClassicMembers:
     """The handlers of one node."""
 
     def __init__(self, parts: Parts) -> None:
-        self._parts, self._call = parts, parts.broker.group_coordinators.call
+        self._parts, self._call = parts, parts.native.group_coordinators.call
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
 
     async def join(self, request: Request[JoinGroupRequest]) -> JoinGroupResponse:
@@ -97,7 +97,7 @@ class ClassicMembers:
             body.protocol_type,
             tuple(each.name for each in body.protocols),
             tuple(each.metadata for each in body.protocols),
-            self._parts.groups.catalogs.current(),
+            self._parts.consumer_groups.catalogs.current(),
             self._parts.clock.wall_ms(),
             is_new=not body.member_id or waits.take_pending(name, info.member_id),
             reason=printable(body.reason or ""),
@@ -131,7 +131,9 @@ class ClassicMembers:
         caller = caller_of(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
-        sent = tuple(assignments_of(body.assignments, self._parts.groups.catalogs.current()))
+        sent = tuple(
+            assignments_of(body.assignments, self._parts.consumer_groups.catalogs.current())
+        )
         command = ClassicSync(caller, sent, body.protocol_type or "", body.protocol_name or "")
         group = await self._call(caller.group, lambda at: classic.sync(at, command))
         assignment = group.members[caller.member_id].assignment

@@ -49,7 +49,7 @@ async def consumer_describe(
 
 
 async def _described(parts: Parts, name: GroupName) -> DescribedGroup:
-    group = await parts.broker.group_coordinators.call(
+    group = await parts.native.group_coordinators.call(
         name, lambda at: at.read(lambda state: known_group(state, name))
     )
     if not group.assignor or group.protocol_type:

@@ -102,7 +102,7 @@ class ConsumerHeartbeats:
         if request.version == 0 and body.member_epoch == JOIN and not body.member_id:
             body.member_id = f"{self._parts.random.getrandbits(128):032x}"
         work = self._leave if body.member_epoch < JOIN else self._poll
-        return await self._parts.broker.group_coordinators.call(
+        return await self._parts.native.group_coordinators.call(
             body.group_id, lambda at: work(at, request)
         )
 
@@ -125,7 +125,7 @@ class ConsumerHeartbeats:
         body, now_ms = request.body, self._parts.clock.wall_ms()
         name, info = GroupName(body.group_id), (await _member(at, body)).info
         if body.member_epoch == AWAY and info.instance_id:
-            catalog = self._parts.groups.catalogs.current()
+            catalog = self._parts.consumer_groups.catalogs.current()
             await at.poll(Poll(name, info, Subscription(), catalog, now_ms, away=True))
         else:
             await at.execute(Leave(name, info.member_id, now_ms))
@@ -149,7 +149,7 @@ class ConsumerHeartbeats:
         )
         timeout_ms = body.rebalance_timeout_ms
         timeout_ms = info.rebalance_timeout_ms if timeout_ms < 0 else timeout_ms
-        catalog = parts.groups.catalogs.current()
+        catalog = parts.consumer_groups.catalogs.current()
         info = replace(
             info,
             subscription=self._readable(wanted, catalog, request.call.permit),

@@ -55,7 +55,7 @@ async def _group(
             found = await _all(parts, request, name)
         else:
             found = await _named(parts, request, name, numbers)
-        known = (await parts.broker.group_coordinators.of(name)).coordinator.state.groups.get(name)
+        known = (await parts.native.group_coordinators.of(name)).coordinator.state.groups.get(name)
         if known is not None:
             if known.catalog_version > version:
                 raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")

@@ -94,7 +94,7 @@ async def _until_loaded(parts: Parts, name: str) -> None:
     """A coordinator is named as soon as it is elected, and librdkafka's admin client asks it only
     once. Raises as `CoordinatorRouting.of`."""
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
-        if (await parts.broker.group_coordinators.of(name)).coordinator.leads:
+        if (await parts.native.group_coordinators.of(name)).coordinator.leads:
             return
         await asyncio.sleep(LOAD_CHECK_MS / 1_000)
 
@@ -107,7 +107,11 @@ async def _commit(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )
     name, member_id, _, epoch = caller
-    now_ms, catalog, is_classic = parts.clock.wall_ms(), parts.groups.catalogs.current(), False
+    now_ms, catalog, is_classic = (
+        parts.clock.wall_ms(),
+        parts.consumer_groups.catalogs.current(),
+        False,
+    )
 
     async def work(at: GroupCoordinator) -> None:
         nonlocal is_classic
@@ -120,7 +124,7 @@ async def _commit(
             await at.execute(CommitOffsets(name, member_id, epoch, offsets, now_ms))
 
     try:
-        await parts.broker.group_coordinators.call(name, work)
+        await parts.native.group_coordinators.call(name, work)
     except StreamlogError as error:
         parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.

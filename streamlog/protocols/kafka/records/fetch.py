@@ -150,12 +150,12 @@ class _Poll:
 
     async def _follow(self) -> None:
         """Find the partitions that are followed here, and wait for their leaders' watermarks."""
-        broker = self._parts.broker
+        data = self._parts.data
         asked: dict[asyncio.Future[None], None] = {}
         for count, cursor in enumerate(self._due, start=1):
             with suppress(StreamlogError):  # `_advance` meets it again.
-                partition = broker.partitions.find(self._topic_id(cursor), cursor.wanted.partition)
-                if followed := broker.racks.follow(partition, self._rack):
+                partition = data.partitions.find(self._topic_id(cursor), cursor.wanted.partition)
+                if followed := data.racks.follow(partition, self._rack):
                     cursor.follower, confirmed = followed
                     asked[confirmed] = None
             if count % PARTITIONS_PER_TURN == 0:
@@ -167,19 +167,19 @@ class _Poll:
         """Only before anything was read: the answer has no records, and leaves at once."""
         if not self._rack or cursor.size_bytes or self.has_dropped:
             return False
-        racks, listener = self._parts.broker.racks, self._call.listener
+        racks, listener = self._parts.data.racks, self._call.listener
         if node := racks.redirect(partition, cursor.offset, self._rack, listener, self._redirects):
             cursor.redirect, self._min_bytes = node.node_id, 0
         return node is not None
 
     async def _advance(self, cursor: _Cursor) -> None:
         """Read what there is, as far as it fits."""
-        wanted, follower, broker = cursor.wanted, cursor.follower, self._parts.broker
+        wanted, follower, data = cursor.wanted, cursor.follower, self._parts.data
         if (partition := cursor.partition) is None:
             if follower:
                 partition = follower.partition
             else:
-                partition = broker.partitions.find_leader(self._topic_id(cursor), wanted.partition)
+                partition = data.partitions.find_leader(self._topic_id(cursor), wanted.partition)
             cursor.partition, cursor.offset = partition, wanted.fetch_offset
             self._watched[partition] = cursor
             partition.watch(self._wake)
@@ -204,24 +204,24 @@ class _Poll:
                 await asyncio.sleep(0)
 
     def _check_served(self, partition: Partition, cursor: _Cursor) -> None:
-        broker, follower = self._parts.broker, cursor.follower
+        data, follower = self._parts.data, cursor.follower
         offset = max(cursor.offset, partition.start)
-        if not (broker.racks.serves(follower, offset, self._rack) if follower else partition.leads):
-            raise broker.partitions.not_leading(partition)
+        if not (data.racks.serves(follower, offset, self._rack) if follower else partition.leads):
+            raise data.partitions.not_leading(partition)
 
     async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> list[bytes]:
-        broker, offset = self._parts.broker, Offset(cursor.offset)
+        data, offset = self._parts.data, Offset(cursor.offset)
         limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
         user = self._call.principal.user
-        await broker.fetch_budget.take(limit, user)
+        await data.fetch_budget.take(limit, user)
         try:
             if (stored := partition.read_nowait(offset, limit)) is None:
                 self._parts.counters.disk_fetches += 1
                 stored = await partition.read(offset, limit)
             self._turn_bytes += len(stored)
-            return await broker.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
+            return await data.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
         finally:
-            broker.fetch_budget.give(limit, user)
+            data.fetch_budget.give(limit, user)
 
     def _take(self, cursor: _Cursor, frames: list[bytes], room: int) -> bool:
         """Whether there may be room for more."""
@@ -260,7 +260,7 @@ class _Poll:
                 answer.aborted_transactions = () if self._reads_committed else None
             if cursor.error is not None and not cursor.chunks:  # Else the next request meets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
-                    raise self._parts.broker.partitions.not_leading(cursor.follower.partition)
+                    raise self._parts.data.partitions.not_leading(cursor.follower.partition)
                 raise cursor.error
             assert cursor.partition is not None
             # A native member may have committed an offset behind a control entry.
@@ -295,5 +295,5 @@ class _Poll:
         placed = view.partition(topic.topic_id, cursor.wanted.partition) if topic else None
         if placed is None or self._redirects.refusals % 2:
             return -1
-        known = self._parts.group_host.leader_of(placed.group_id)
+        known = self._parts.raft.leader_of(placed.group_id)
         return known.node_id if known else -1

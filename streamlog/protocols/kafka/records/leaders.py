@@ -42,7 +42,7 @@ def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
 
 def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
     """Raises as `find_topic` and `Partitions.find_leader`."""
-    return parts.broker.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
+    return parts.data.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
 
 
 def code_for_reader(

@@ -18,10 +18,6 @@ from replication.ports import Call
 from streamlog.model.batch import BatchDraft
 from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import check_not_internal
-from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.partition import Append
-from streamlog.partitions.timestamps import check_timestamps
 from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
 from streamlog.protocols.kafka.errors import ErrorCode, code_of, no_transactions
 from streamlog.protocols.kafka.messages.init_producer_id import (
@@ -40,7 +36,6 @@ from streamlog.protocols.native.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 
-NO_TIMESTAMP: Final = -1
 UNACKNOWLEDGED_MAX: Final = 10_000
 _RETRIED: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -97,7 +92,7 @@ class Producers:
         return None
 
     async def _store(self, request: Request[ProduceRequest], entries: list[Entry]) -> None:
-        body, budget = request.body, self._parts.broker.produce_budget
+        body, budget = request.body, self._parts.data.produce_budget
         received_ms = self._parts.clock.monotonic_ms()
         size_bytes = sum(len(batch) + ENTRY_OVERHEAD_BYTES for _, batch, _ in entries)
         user = request.call.principal.user
@@ -123,37 +118,32 @@ class Producers:
         parts, call, (name, batch, answer) = self._parts, request.call, entry
         try:
             topic = find_topic(parts, call, name)
-            check_not_internal(name)
+            config = parts.data.appender.config_of(topic.topic_id)
             draft = draft_of(batch, topic.topic_id, answer.index)
             before = self._follow(call, draft, answer) if draft.has_producer else None
-            partition = parts.broker.partitions.find_leader(topic.topic_id, answer.index)
+            partition = parts.data.partitions.find_leader(topic.topic_id, answer.index)
             if request.over_quota is not None:
                 self._refuse(answer, request.over_quota)
                 return None
-            draft = await validated(draft, topic.config, parts.worker)
-            append = partition.append(
-                draft, expected_end_offset=None, append_time_ms=self._stamp(draft, topic.config)
-            )
+            draft = await validated(draft, config, parts.worker)
+            pending = parts.data.appender.append(partition, draft, config)
         except (StreamlogError, ReplicationError) as error:
             self._refuse(answer, error)
             return None
-        proposed_ms = parts.clock.monotonic_ms()
+        append = pending.append
 
-        def settle(ready: asyncio.Future[None] | None) -> None:
-            now_ms = parts.clock.monotonic_ms()
-            parts.counters.produce_ms.add(now_ms - received_ms)
+        def settle() -> None:
+            parts.counters.produce_ms.add(parts.clock.monotonic_ms() - received_ms)
             answer.log_start_offset = partition.start
-            if failure := (ready.exception() if ready else None) or append.error:
-                self._refuse(answer, failure, before)
-            else:
-                parts.counters.commit_ms.add(now_ms - proposed_ms)
-                self._unacknowledged.pop(_place(call, draft, draft.record_count), None)
-                self._acknowledge(answer, append, draft)
+            if pending.error is not None:
+                self._refuse(answer, pending.error, before)
+                return
+            self._unacknowledged.pop(_place(call, draft, draft.record_count), None)
+            answer.error_code, answer.error_message = ErrorCode.NONE, None
+            answer.base_offset = append.base_offset
+            answer.log_append_time_ms = append.append_time_ms
 
-        if append.ready is None:
-            settle(None)
-        else:
-            append.ready.add_done_callback(settle)
+        pending.when_settled(settle)
         return append.ready
 
     def _follow(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
@@ -163,20 +153,6 @@ class Producers:
         if len(answers) > UNACKNOWLEDGED_MAX:
             del answers[next(iter(answers))]
         return answers.pop(_place(call, draft, 0), None)
-
-    def _stamp(self, draft: BatchDraft, config: TopicConfig) -> int | None:
-        """Records without a time get that of the append: retention would take them for ancient."""
-        now_ms = self._parts.clock.wall_ms()
-        if config.message_timestamp_type == "append" or draft.max_timestamp_ms == NO_TIMESTAMP:
-            return now_ms
-        check_timestamps(draft, config, now_ms)
-        return None
-
-    def _acknowledge(self, answer: Answer, append: Append, draft: BatchDraft) -> None:
-        answer.error_code, answer.error_message = ErrorCode.NONE, None
-        answer.base_offset, answer.log_append_time_ms = append.base_offset, append.append_time_ms
-        counters = self._parts.counters.topic(draft.topic_id)
-        counters.acknowledged(draft.record_count, len(draft.payload), duplicate=append.duplicate)
 
     def _refuse(self, answer: Answer, failure: BaseException, before: Answer | None = None) -> None:
         error = to_streamlog_error(failure)

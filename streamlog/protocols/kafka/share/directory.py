@@ -48,7 +48,7 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
     """Both ends of these calls on one node. The caller checks the user's permissions."""
 
     def __init__(self, parts: Parts) -> None:
-        calls = parts.queues.calls
+        calls = parts.data.leader_calls
         super().__init__("share groups", parts.cluster.view, calls, parts.queues.coordinators)
         self._clock, self._paused_until_ms = parts.clock, -inf
         self._members: WeakKeyDictionary[Queue, dict[str, tuple[Member, float]]] = (

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
-
-from google.protobuf.message import Message
+from collections.abc import Sequence
+from typing import Final
 
 from replication.background import report_defect
-from replication.ports import Call, Ports, ServerStream, Service, StreamHandler, UnaryHandler
+from replication.ports import Ports, Service
 from streamlog.client.connections.cluster_metadata import CallPolicy
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.produce.producer import Producer
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Environment
 from streamlog.cluster.view import ClusterView
-from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.protocols.native.records.connector import NodeConnector
@@ -27,7 +24,7 @@ from streamlog.protocols.native.records.subscribe import (
     SubscribeService,
 )
 from streamlog.serving.budget import ByteBudget
-from streamlog.serving.error_mapping import parse, to_call_failed, to_streamlog_error
+from streamlog.serving.handlers import Handlers
 from streamlog.v1.record_service_pb2 import PublishRequest
 
 SERVICE_NAME: Final = "streamlog.v1.RecordService"
@@ -36,11 +33,8 @@ BATCHES_IN_FLIGHT: Final = 1
 
 _LOG = logging.getLogger(__name__)
 
-RequestT = TypeVar("RequestT", bound=Message)
-ResponseT = TypeVar("ResponseT", bound=Message)
 
-
-class Gateway:
+class RecordService:
     """RecordService of one node."""
 
     def __init__(
@@ -86,62 +80,34 @@ class Gateway:
         """To be looked at."""
         self._view = view
         self._tasks = Tasks(self._defect)
-        self._open = False
 
     def _rebudget(self, now: NodeConfig) -> None:
         self._publish.stream_budget_bytes = now.connection_inflight_bytes
         self._subscribe.message_bytes = now.subscribe_message_bytes
         self.large_budget.set_limit(now.subscribe_buffer_bytes)
 
-    async def start(self) -> None:
-        """Take calls from now on; the node's other services must do so already.
+    def start(self) -> None:
+        """Start to follow the cluster's topics.
 
         The producer starts with the first record: a node that nobody publishes to runs nothing.
         """
-        self._open = True
         self._tasks.start(self._follow_topics())
 
     async def stop(self) -> None:
-        """Take no more calls; records without a result fail as possibly stored."""
-        self._open = False
+        """Stop. Records that have no result yet fail with an error that says they may be stored."""
         await self._tasks.close()
         await self._producer.close(timeout_ms=0)
 
-    def services(self) -> list[Service]:
-        """For the listener."""
-        return [
-            Service(
-                SERVICE_NAME,
-                unary={"Publish": self._unary(PublishRequest, self._publish.publish)},
-                streams={
-                    "PublishStream": self._stream(self._publish.serve),
-                    "Subscribe": self._stream(self._subscribe.serve),
-                },
-            )
-        ]
-
-    def _unary(
-        self, kind: type[RequestT], handler: Callable[[Call, RequestT], Awaitable[ResponseT]]
-    ) -> UnaryHandler:
-        async def handle(call: Call, data: bytes) -> bytes:
-            try:
-                self._check_open()
-                response = await handler(call, parse(kind, data))
-            except Exception as error:
-                raise to_call_failed(to_streamlog_error(error)) from error
-            return response.SerializeToString()
-
-        return handle
-
-    def _stream(self, handler: StreamHandler) -> StreamHandler:
-        async def handle(stream: ServerStream) -> None:
-            try:
-                self._check_open()
-                await handler(stream)
-            except StreamlogError as error:
-                raise to_call_failed(error) from error
-
-        return handle
+    def service(self, handlers: Handlers) -> Service:
+        """Return RecordService for the listeners."""
+        return Service(
+            SERVICE_NAME,
+            unary={"Publish": handlers.with_call(PublishRequest, self._publish.publish)},
+            streams={
+                "PublishStream": handlers.stream(self._publish.serve),
+                "Subscribe": handlers.stream(self._subscribe.serve),
+            },
+        )
 
     async def _follow_topics(self) -> None:
         """This node knows at once what other clients find out with time."""
@@ -152,11 +118,3 @@ class Gateway:
     def _defect(self, error: BaseException) -> None:
         _LOG.error("gateway_failed", exc_info=error)
         report_defect(error, "gateway")
-
-    def _check_open(self) -> None:
-        if not self._open:
-            raise StreamlogError(
-                Reason.METADATA_UNAVAILABLE,
-                "the node has not joined its cluster yet, or is stopping",
-                retry_after_ms=200,
-            )

@@ -70,12 +70,12 @@ def kafka_budgets(world):
 
 
 BUDGETS = {
-    "produce": (lambda world: world.parts(1).broker.produce_budget, native_produce),
+    "produce": (lambda world: world.parts(1).data.produce_budget, native_produce),
     "Kafka's produce": (
-        lambda world: world.parts(1).broker.produce_budget,
+        lambda world: world.parts(1).data.produce_budget,
         kafka_sending(producing(batch())),
     ),
-    "Kafka's fetch": (lambda world: world.parts(1).broker.fetch_budget, kafka_sending(fetching(0))),
+    "Kafka's fetch": (lambda world: world.parts(1).data.fetch_budget, kafka_sending(fetching(0))),
     "Kafka's answers": (lambda world: kafka_budgets(world).answers, kafka_sending(fetching(0))),
     "Kafka's requests": (
         lambda world: kafka_budgets(world).requests,

@@ -37,7 +37,7 @@ class World(NodeWorld):
 
     def log(self, number: int) -> GroupLog:
         """Of the metadata."""
-        log = self.parts(number).groups.groups[METADATA_GROUP].log
+        log = self.parts(number).raft.groups[METADATA_GROUP].log
         assert isinstance(log, GroupLog)
         return log
 
@@ -45,7 +45,7 @@ class World(NodeWorld):
     def leader(self) -> int | None:
         for number in self.numbers:
             if self.node(number).is_serving:
-                group = self.parts(number).groups.groups[METADATA_GROUP]
+                group = self.parts(number).raft.groups[METADATA_GROUP]
                 if group.role is Role.LEADER and group.established:
                     return number
         return None
@@ -58,7 +58,7 @@ class World(NodeWorld):
             assert leader is not None
             if leader == number:
                 return
-            group = self.parts(leader).groups.groups[METADATA_GROUP]
+            group = self.parts(leader).raft.groups[METADATA_GROUP]
             with suppress(LeadershipTransferFailed):
                 self.do(leader, group.transfer_leadership(NodeId(number)))
                 self.wait(lambda: self.leader == number)
@@ -166,7 +166,7 @@ class World(NodeWorld):
         """In this life."""
         life = self.node(self.rotten).life
         assert life is not None
-        return life.node.member is not None and bool(life.node.member.store.damage.found)
+        return life.node.parts is not None and bool(life.node.parts.store.damage.found)
 
 
 def is_segment(path: str) -> bool:
@@ -193,7 +193,7 @@ def test_the_node_is_given_a_copy_of_what_it_can_not_repair(
     world.let_go_elsewhere()
     damaged_end = world.first_segment_end
     recorder = Recorder()
-    world.parts(world.rotten).groups.groups[METADATA_GROUP].add_observer(recorder)
+    world.parts(world.rotten).raft.groups[METADATA_GROUP].add_observer(recorder)
     if gone is not None:
         world.cluster.kill(world.node(gone), power_cut=True)
     world.rot()

@@ -61,7 +61,7 @@ def vote(world: NodeWorld, *numbers: int) -> None:
     world.scheduler.complete(life.loop.create_task(operations.set_controllers(wanted)), 60.0)
 
     def has_come() -> bool:
-        group = world.parts(4).groups.groups[0]  # type: ignore[index]
+        group = world.parts(4).raft.groups[0]  # type: ignore[index]
         voters = {voter.node_id for voter in group.membership.voters}
         return voters == set(numbers) and not group.membership.old_voters
 

@@ -119,8 +119,8 @@ class Counters(Coordinators[CounterCoordinator]):
         self.settings = LiveSettings(world.node(number).config)
         self.clock = parts.clock
         topic = InternalTopic("__counters", self.settings, parts.cluster, lambda _: (2, 3))
-        super().__init__(topic, parts.cluster, parts.groups)
-        partitions = Partitions(number, parts.cluster.view, parts.groups)
+        super().__init__(topic, parts.cluster, parts.raft)
+        partitions = Partitions(number, parts.cluster.view, parts.raft)
         self.routing = CoordinatorRouting(self, partitions, "counter", _check_name)
         self.failures: list[BaseException] = []
 

@@ -189,7 +189,7 @@ def test_a_coordinator_that_moves_sends_its_members_on(world: GroupWorld) -> Non
     place = world.find(leader).partition
     topic = parts.consumer_groups.topic.known
     assert topic is not None
-    group = parts.groups.groups[topic.partitions[place].group_id]
+    group = parts.raft.groups[topic.partitions[place].group_id]
     to = next(replica.node_id for replica in group.membership.voters if replica.node_id != leader)
     life = world.node(leader).life
     assert life is not None
@@ -605,7 +605,7 @@ def test_positions_survive_snapshots_and_a_restart_of_all_nodes(
             parts = world.parts(number)
             topic = parts.consumer_groups.topic.known
             assert topic is not None
-            group = parts.groups.groups[topic.partitions[place].group_id]
+            group = parts.raft.groups[topic.partitions[place].group_id]
             assert group.start == 0
             yield group.log.start.end
 

@@ -88,9 +88,9 @@ class World(NodeWorld):
     def create_topic(self) -> None:
         life = self.node(1).life
         assert life is not None
-        member = self.process(1).member
-        assert member is not None
-        creating = member.cluster.create_topic(
+        parts = self.process(1).parts
+        assert parts is not None
+        creating = parts.cluster.create_topic(
             TOPIC, partition_count=PARTITIONS, replication_factor=3
         )
         self.scheduler.complete(life.loop.create_task(creating), PATIENCE_S)
@@ -188,14 +188,14 @@ def test_damage_is_told_from_when_it_is_found_until_it_is_mended(world: World) -
     read meanwhile, is in its metrics. The others tell of none."""
     world.write(RECORDS)
     world.run(2.0)
-    member = world.process(3).member
-    assert member is not None
-    group = next(group for group in member.groups.groups.values() if group.creation.topic_id)
+    parts = world.process(3).parts
+    assert parts is not None
+    group = next(group for group in parts.raft.groups.values() if group.creation.topic_id)
     for other in ("node1", "node2"):
         world.fabric.block("node3", other)
         world.fabric.block(other, "node3")
     assert {name: world.metrics(3)[name,] for name in DAMAGE} == dict.fromkeys(DAMAGE, 0)
-    member.store.damage.report(
+    parts.store.damage.report(
         DamagedRange(group.group_id, Offset(0), group.log.end.end, "a file", "bits flipped")
     )
     for _ in range(2):
@@ -214,8 +214,8 @@ def test_what_scrubbing_read_is_told(world: World) -> None:
     """Nodes of this world scrub all the time; a round in which a log fails is told apart."""
     world.write(RECORDS)
     world.run(2.0)
-    member = world.process(3).member
-    assert member is not None
+    parts = world.process(3).parts
+    assert parts is not None
     before = world.metrics(3)
     world.run(5.0)
     after = world.metrics(3)
@@ -223,7 +223,7 @@ def test_what_scrubbing_read_is_told(world: World) -> None:
     assert after["streamlog_scrub_bytes_total",] > before["streamlog_scrub_bytes_total",]
     assert after[rounds, "complete"] > before[rounds, "complete"]
     assert after[rounds, "incomplete"] == 0
-    group = next(group for group in member.groups.groups.values() if group.creation.topic_id)
+    group = next(group for group in parts.raft.groups.values() if group.creation.topic_id)
     group.log.read_file = failing  # type: ignore[attr-defined]
     world.run(5.0)
     assert world.metrics(3)[rounds, "incomplete"] > 0
@@ -340,10 +340,10 @@ def test_what_operators_wish_and_what_follows_is_told(world: World) -> None:
     them; every node tells the same of the wishes."""
 
     def ask(of: Callable[[ClusterOperations], Coroutine[Any, Any, object]]) -> None:
-        life, member = world.node(1).life, world.process(1).member
+        life, parts = world.node(1).life, world.process(1).parts
         assert life is not None
-        assert member is not None
-        task = life.loop.create_task(of(member.cluster.operations))
+        assert parts is not None
+        task = life.loop.create_task(of(parts.cluster.operations))
         world.scheduler.complete(task, PATIENCE_S)
 
     ask(lambda operations: operations.set_replication_factor(TOPIC, 1))

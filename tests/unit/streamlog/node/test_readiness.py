@@ -10,8 +10,8 @@ import pytest
 
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
-from streamlog.node.member import Member
 from streamlog.node.metrics.survey import Survey
+from streamlog.node.parts import NodeParts
 from streamlog.node.readiness import Phase, Readiness, judge
 
 NODE = NodeId(1)
@@ -45,7 +45,7 @@ def judged(survey: Survey | None = None, **changes: Any) -> Readiness:
             registered=changes.pop("registered", True),
             lost_replicas=changes.pop("lost", ()),
         ),
-        groups=SimpleNamespace(
+        raft=SimpleNamespace(
             groups={METADATA_GROUP: changes.pop("metadata", metadata())},
             live_nodes=lambda: frozenset({NODE, NodeId(2)}),
         ),
@@ -53,7 +53,7 @@ def judged(survey: Survey | None = None, **changes: Any) -> Readiness:
     problems = changes.pop("problems", {})
     assert not changes
     survey = survey or Survey(led=3, followed=9)
-    return judge(Phase.SERVING, NODE, cast("Member", member), survey, problems)
+    return judge(Phase.SERVING, NODE, cast("NodeParts", member), survey, problems)
 
 
 def test_nothing_speaks_against_it() -> None:

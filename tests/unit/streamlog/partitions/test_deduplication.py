@@ -61,7 +61,7 @@ class World(ClosedWorld):
         return self.open("Produce", None).ask(entries=[self.raw(ids, **fields)]).results[0]
 
     def partition(self, node=1):
-        return self.parts(node).broker.partitions.find(1, 0)
+        return self.parts(node).data.partitions.find(1, 0)
 
     def leader(self):
         nodes = [each.node_id for each in self.cluster.members() if each.is_serving]

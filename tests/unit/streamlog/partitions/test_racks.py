@@ -55,10 +55,10 @@ class World(ClosedKafkaWorld):
         )
 
     def partition(self, node):
-        return self.parts(node).broker.partitions.find(self.topic_id, 0)
+        return self.parts(node).data.partitions.find(self.topic_id, 0)
 
     def served(self, node=2):
-        counted = self.parts(node).broker._fetch.counters.topic(self.topic_id)
+        counted = self.parts(node).data.counters.topic(self.topic_id)
         return counted.follower_fetched_bytes if node == 2 else counted.fetched_bytes
 
     def write(self, node=1):
@@ -327,7 +327,7 @@ def test_what_a_forced_recovery_lost_is_not_served(world, monkeypatch):
     world.cluster.kill(world.node(1), power_cut=False)
     world.run(3)
     group = world.partition(3).group
-    recovery = world.parts(3).groups.force_membership(group.group_id, [group.replica_id])
+    recovery = world.parts(3).raft.force_membership(group.group_id, [group.replica_id])
     world.scheduler.complete(world.node(3).life.loop.create_task(recovery), 10)
     world.fabric.unblock_all()
     world.wait(lambda: world.errors == [OffsetOutOfRange])

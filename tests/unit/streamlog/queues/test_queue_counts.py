@@ -228,7 +228,7 @@ def test_a_queue_holds_retention_back_until_it_is_done(make_world, nodes):
     assert world.status().totals.deleted == 0
     world.run(10)
     assert (
-        sum(each.broker.retention.removed_offsets for each in map(world.parts, range(1, nodes + 1)))
+        sum(each.data.retention.removed_offsets for each in map(world.parts, range(1, nodes + 1)))
         >= 10
     )
 

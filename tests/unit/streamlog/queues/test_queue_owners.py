@@ -44,7 +44,7 @@ def stores_dead_letters(world):
 
 
 def holds_retention(world):
-    return lambda: bool(world.complete(world.parts(1).broker.retention.gather_holds()))
+    return lambda: bool(world.complete(world.parts(1).data.retention.gather_holds()))
 
 
 WORK = {

@@ -321,6 +321,6 @@ def test_a_failed_login_is_counted_for_the_alert():
     assert world.kafka().bearer("wrong").error_code
     life = world.node(1).life
     assert life
-    refused = life.node.counters.broker.refused
+    refused = life.node.counters.traffic.refused
     assert refused == {("Kafka/SaslAuthenticate", "AUTHENTICATION_FAILED"): 1}
     world.dispose()

@@ -25,7 +25,7 @@ from replication.types import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
-from streamlog.partitions.counters import BrokerCounters
+from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.partition import Partition, Run
 from streamlog.partitions.partitions import Partitions
 from streamlog.protocols.native import fetch
@@ -123,7 +123,7 @@ async def session(
         cast("Partitions", leader),
         NO_RACKS,
         budget or ByteBudget(BIG),
-        BrokerCounters(),
+        TrafficCounters(),
         appended_bytes,
     )
     serving = asyncio.ensure_future(service.serve(client))
@@ -346,7 +346,7 @@ async def test_a_request_out_of_its_range_ends_the_call_with_the_range() -> None
     """The client made a mistake; it is told which values are allowed."""
     leader = Leader(1)
     client = Client()
-    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), BrokerCounters())
+    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), TrafficCounters())
     client.ask(wanted(0), max_wait_ms=60_001)
     with pytest.raises(CallFailed, match="60001, it must be 0 to 60000"):
         await service.serve(client)
@@ -363,7 +363,7 @@ async def test_a_stream_whose_writer_fails_ends_at_once() -> None:
 
     client = Broken()
     client.ask(wanted(0))
-    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), BrokerCounters())
+    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), TrafficCounters())
     with pytest.raises(RuntimeError, match="no"):
         async with asyncio.timeout(TIMEOUT_S):
             await service.serve(client)

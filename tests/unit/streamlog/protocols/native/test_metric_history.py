@@ -112,7 +112,7 @@ async def test_an_owner_of_many_full_queues_does_not_push_out_the_queue_of_anoth
 async def test_a_node_that_hangs_or_refuses_is_left_out(world):
     await world.admin.metric_history()
     world.cluster.pause(world.node(3))
-    world.parts(2).broker._open = False
+    world.parts(2).native._handlers.close()
     async with asyncio.timeout(1.1):
         assert {each.node_id for each in await world.admin.metric_history()} == {1}
 

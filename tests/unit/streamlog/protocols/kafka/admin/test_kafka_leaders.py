@@ -35,7 +35,7 @@ def test_any_node_has_the_preferred_leader_elected_and_audits_it(world):
     assert errors(ask(electing(0))) == ["ELECTION_NOT_NEEDED"]
     group_id = world.parts(2).cluster.view.topic("new").partitions[0].group_id
     for request in (electing(0), ElectLeadersRequest(topic_partitions=None)):
-        world.complete(world.parts(2).groups.groups[group_id].transfer_leadership(3))
+        world.complete(world.parts(2).raft.groups[group_id].transfer_leadership(3))
         world.run(5)
         assert ask(asking("new")).topics[0].partitions[0].leader_id == 3
         (topic,) = ask(request).replica_election_results

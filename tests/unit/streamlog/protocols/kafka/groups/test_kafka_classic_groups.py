@@ -250,7 +250,7 @@ def test_operators_see_groups_of_every_kind(world):
     assert [[p.partition for p in each.assigned] for each in group.members] == [[0], [1]]
     assert (group.summary.protocol_type, group.summary.assignor) == ("consumer", "mine")
     world.call("Publish", world.admin, topic="t", records=[{"value": b"v", "partition": 0}])
-    world.complete((watch := world.parts(1).broker.group_watch).round())
+    world.complete((watch := world.parts(1).native.group_watch).round())
     assert [(each.members, each.records) for each in watch.latest.groups] == [(2, 1)]
     assert world.open("Membership", world.admin).ask(join=NATIVE) == "INCONSISTENT_GROUP_PROTOCOL"
     a.leave()

@@ -69,7 +69,7 @@ class World(ClosedKafkaWorld):
         return made.topic.topic_id
 
     def partition(self, node=None):
-        return self.parts(node or self.leader).broker.partitions.find(self.topic_id, 0)
+        return self.parts(node or self.leader).data.partitions.find(self.topic_id, 0)
 
     def connect(self, *but):
         def leaders():
@@ -142,7 +142,7 @@ def test_every_version_with_batches_carries_records_and_they_are_counted(world):
     for version in fetches:
         answer = world.client.ask(fetching(0, uuid=world.uuid), version)
         assert read_batches(fetched(answer).records) == sent
-    counted = world.parts(1).broker._fetch.counters.topic(world.topic_id)
+    counted = world.parts(1).data.counters.topic(world.topic_id)
     assert counted.produced_records == len(sent) == 4 * len(produces)
     assert counted.fetched_records == len(sent) * len(fetches)
 
@@ -257,7 +257,7 @@ def test_without_a_majority_nothing_is_acknowledged_or_shown(world):
     assert {produced(writer.answer()).error_code for _ in range(5)} == {ErrorCode.REQUEST_TIMED_OUT}
     assert fetched(waiter.answer()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert world.scheduler.now - began < 30
-    assert world.parts(world.leader).broker.produce_budget.used == 0
+    assert world.parts(world.leader).data.produce_budget.used == 0
 
 
 def test_a_long_poll_ends_with_enough_bytes_or_in_time(world):
@@ -341,10 +341,10 @@ def test_native_readers_get_a_large_batch_within_their_credit(world):
 
 
 def test_requests_wait_for_the_budgets_of_the_node(world):
-    broker, loop = world.parts(1).broker, world.node(1).life.loop
+    data, loop = world.parts(1).data, world.node(1).life.loop
     for budget, body in (
-        (broker.produce_budget, producing(batch())),
-        (broker.fetch_budget, fetching(0)),
+        (data.produce_budget, producing(batch())),
+        (data.fetch_budget, fetching(0)),
     ):
         budget.overdraw(budget.limit, "admin")
         world.client.send(body)

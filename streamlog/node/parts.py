@@ -7,7 +7,7 @@ and knows none of its neighbours' insides; this is the only place that knows all
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Final
 
@@ -28,9 +28,9 @@ from streamlog.groups.groups import Groups
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.counters import BrokerCounters
-from streamlog.protocols.native.broker import Broker, build_broker
-from streamlog.protocols.native.records.gateway import Gateway
+from streamlog.partitions.counters import TrafficCounters
+from streamlog.partitions.data_plane import DataPlane
+from streamlog.protocols.native.api import NativeApi
 from streamlog.queues.queues import Queues
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec
@@ -44,28 +44,23 @@ DISTINCT_SETTINGS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class NodeParts:
     """The parts, lowest first; each uses those above it in this list only."""
 
     clock: ClusterClock
     """The clock of all the others."""
     store: NodeStore
-    groups: MultiRaft
+    raft: MultiRaft
     cluster: Cluster
     consumer_groups: Groups
     access: Access
-    broker: Broker
-    gateway: Gateway
+    data: DataPlane
     queues: Queues
+    native: NativeApi
 
     def services(self) -> Sequence[Service]:
-        """What other nodes and clients call, besides the groups' own services."""
-        return [
-            *self.cluster.services(),
-            *self.broker.services(),
-            *self.gateway.services(),
-            *self.queues.services(),
-        ]
+        """Return what other nodes and clients call, besides the services of Raft itself."""
+        return [*self.cluster.services(), *self.native.services]
 
     @classmethod
     def composed(
@@ -78,12 +73,12 @@ class Member:
         replication_settings: ReplicationSettings,
         store_settings: StoreSettings,
         boot_id: int,
-        counters: BrokerCounters,
+        counters: TrafficCounters,
         problems: NodeProblems,
         space: DiskSpace,
         on_joined: Callable[[int], None],
         on_failure: Callable[[Exception], None],
-    ) -> Member:
+    ) -> NodeParts:
         """Make and wire the parts; nothing runs yet.
 
         Args:
@@ -142,7 +137,7 @@ class Member:
         )
         settings.on_change(lambda now: space.hold(now.disk_reserve_bytes))
         claims = Claims()
-        groups = MultiRaft(
+        raft = MultiRaft(
             TransportIdentity(
                 node_id=identity.node_id,
                 directory_id=identity.directory_id,
@@ -164,7 +159,7 @@ class Member:
             settings=settings,
             identity=identity,
             view=view,
-            group_host=groups,
+            group_host=raft,
             codec=codec,
             disk=ports.disk,
             network=ports.network,
@@ -177,25 +172,23 @@ class Member:
             on_joined=on_joined,
             on_failure=on_failure,
         )
-        consumer_groups = Groups(settings, cluster, groups, codec, clock)
+        consumer_groups = Groups(settings, cluster, raft, codec, clock)
         access = Access(
             settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
         )
-        broker = build_broker(
+        data = DataPlane(settings, ports, clock, cluster, raft, counters)
+        queues = Queues(settings, ports, clock, cluster, raft, codec, data)
+        native = NativeApi(
             settings,
-            groups,
-            cluster,
-            consumer_groups,
+            ports,
             clock,
-            ports.disk,
-            ports.network,
-            resources.damage,
-            problems,
-            counters,
-            lambda: store.appended_bytes,
-            access.logins.serve,
-            ports.worker,
+            store=store,
+            raft=raft,
+            cluster=cluster,
+            data=data,
+            consumer_groups=consumer_groups,
+            queues=queues,
+            login=access.logins.serve,
+            problems=problems,
         )
-        gateway = Gateway(settings, replace(ports, clock=clock), broker.services(), view)
-        queues = Queues(settings, ports, clock, cluster, groups, codec, broker)
-        return cls(clock, store, groups, cluster, consumer_groups, access, broker, gateway, queues)
+        return cls(clock, store, raft, cluster, consumer_groups, access, data, queues, native)

@@ -1,0 +1,211 @@
+"""The one path on which a batch is appended to a partition, whoever sends it.
+
+A protocol decodes its request into a `BatchDraft` and checks that the bytes are well formed. From
+there on the steps are the same for native producers, Kafka's producers, scheduled records and dead
+letters: recode, deduplicate, stamp, propose and count. A new rule for appends belongs here.
+
+Invariant: nothing waits between the first step and the proposal, so batches reach the log in the
+order of the calls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from replication.ports import Clock, Worker
+from streamlog.cluster.view import ClusterView
+from streamlog.model import batch as format_
+from streamlog.model.batch import BatchDraft
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.record_set import encode_payload, new_compressor
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.compression import BatchRecoder
+from streamlog.partitions.counters import TrafficCounters
+from streamlog.partitions.deduplication import Deduplicator
+from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.timestamps import check_timestamps
+from streamlog.v1.record_pb2 import RecordSet
+
+KAFKA_NO_TIMESTAMP: Final = -1
+
+
+class PendingAppend:
+    """An append that is settled once its result may be sent to the producer."""
+
+    __slots__ = ("_callback", "append", "error", "is_settled")
+
+    def __init__(self, append: Append) -> None:
+        self.append = append
+        self.error: BaseException | None = append.error
+        """Why the batch was refused or lost. It is final only once the append is settled."""
+        self.is_settled = append.ready is None
+        self._callback: Callable[[], None] | None = None
+
+    def when_settled(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once the append is settled, which may be now. There is room for one."""
+        if self.is_settled:
+            callback()
+        else:
+            self._callback = callback
+
+    def settle(self, failure: BaseException | None) -> None:
+        """Record the end of the wait for the commit. A failure overrides a refusal."""
+        self.error, self.is_settled = failure or self.error, True
+        callback, self._callback = self._callback, None
+        if callback is not None:
+            callback()
+
+
+class Appender:
+    """Appends batches to the partitions that this node leads, under their topics' settings."""
+
+    def __init__(
+        self,
+        view: ClusterView,
+        clock: Clock,
+        worker: Worker,
+        deduplicator: Deduplicator,
+        counters: TrafficCounters,
+    ) -> None:
+        self._view, self._clock, self._worker = view, clock, worker
+        self._deduplicator, self._counters = deduplicator, counters
+        self._recoder = BatchRecoder()
+
+    def config_of(self, topic_id: int) -> TopicConfig:
+        """Return the settings of a topic that takes records.
+
+        Raises StreamlogError if the topic does not exist or is internal.
+        """
+        topic = self._view.topic_by_id(topic_id)
+        if topic is None:
+            raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
+        check_not_internal(topic.name)
+        return topic.config
+
+    def append(
+        self,
+        partition: Partition,
+        draft: BatchDraft,
+        config: TopicConfig,
+        *,
+        expected_end_offset: int | None = None,
+        id_holder: str = "",
+        limit_timestamps: bool = True,
+    ) -> PendingAppend:
+        """Propose a well-formed batch, without waiting for its commit.
+
+        Args:
+            partition: A replica that leads.
+            draft: The batch. One in Kafka's format must be recoded already, because that takes
+                too long for the event loop.
+            config: The result of `config_of`.
+            expected_end_offset: If given, the batch is stored only if the partition ends there.
+            id_holder: Whose share of the memory for record ids the batch's new ids use.
+            limit_timestamps: Whether the topic's bounds on timestamps apply.
+
+        Raises:
+            StreamlogError: The topic does not accept the batch. Nothing was appended.
+            ReplicationError: The proposal was refused. Nothing was appended.
+        """
+        is_kafka = draft.format_and_flags & format_.VERSION_MASK == format_.KAFKA_FORMAT_VERSION
+        if not is_kafka:
+            draft = self._recoder.recode(draft, config)
+        now_ms = self._clock.wall_ms()
+        if draft.format_and_flags & format_.DEDUPLICATE:
+            append = self._deduplicator.append(
+                partition, draft, config, expected_end_offset, now_ms, id_holder
+            )
+        else:
+            # Retention would take records without a time for very old ones.
+            stamps = config.message_timestamp_type == "append" or (
+                is_kafka and draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
+            )
+            if limit_timestamps and not stamps:
+                check_timestamps(draft, config, now_ms)
+            append = partition.append(
+                draft,
+                expected_end_offset=expected_end_offset,
+                append_time_ms=now_ms if stamps else None,
+            )
+        pending = PendingAppend(append)
+        if append.ready is None:
+            self._count(pending, draft)
+        else:
+            proposed_ms = self._clock.monotonic_ms()
+            append.ready.add_done_callback(partial(self._settle, pending, draft, proposed_ms))
+        return pending
+
+    async def append_records(
+        self, partition: Partition, records: RecordSet, producer_id: int, epoch: int
+    ) -> None:
+        """Store records that the cluster itself writes, and wait for their commit.
+
+        The records were accepted once already, so the topic's limits on size and timestamps do not
+        apply. `timestamp_delta_ms` of each record is its time since 1970.
+
+        Raises as `append` does, and also the errors that a producer would get as its result.
+        """
+        config = self.config_of(partition.topic_id)
+        draft = await self._worker.run(
+            partial(_draft_of, partition, records, config, producer_id, epoch)
+        )
+        pending = self.append(partition, draft, config, limit_timestamps=False)
+        if pending.append.ready is not None:
+            await asyncio.shield(pending.append.ready)
+        if pending.append.error is not None:
+            raise pending.append.error
+
+    def _settle(
+        self,
+        pending: PendingAppend,
+        draft: BatchDraft,
+        proposed_ms: float,
+        ready: asyncio.Future[None],
+    ) -> None:
+        failure = ready.exception()
+        if failure is None:
+            self._counters.commit_ms.add(self._clock.monotonic_ms() - proposed_ms)
+            self._count(pending, draft)
+        pending.settle(failure)
+
+    def _count(self, pending: PendingAppend, draft: BatchDraft) -> None:
+        append = pending.append
+        if append.error is None:
+            self._counters.topic(draft.topic_id).acknowledged(
+                draft.record_count - append.left_out, len(draft.payload), duplicate=append.duplicate
+            )
+
+
+def _draft_of(
+    partition: Partition, record_set: RecordSet, config: TopicConfig, producer_id: int, epoch: int
+) -> BatchDraft:
+    """Encode records in the form that their topic stores, so that recoding has nothing to refuse."""
+    records = record_set.records
+    times_ms = [record.timestamp_delta_ms for record in records]
+    for number, record in enumerate(records):
+        record.offset_delta, record.timestamp_delta_ms = number, times_ms[number] - times_ms[0]
+    is_plain = config.compression_type == "none"
+    encoded = encode_payload(
+        record_set, None if is_plain else new_compressor(config.compression_level)
+    )
+    flags = format_.HAS_PRODUCER | encoded.codec << format_.CODEC_SHIFT
+    draft = BatchDraft(
+        topic_id=partition.topic_id,
+        partition=partition.number,
+        format_and_flags=format_.FORMAT_VERSION | flags,
+        last_offset_delta=len(records) - 1,
+        record_count=len(records),
+        first_timestamp_ms=times_ms[0],
+        max_timestamp_ms=max(times_ms),
+        uncompressed_bytes=encoded.uncompressed_bytes,
+        payload=encoded.payload,
+        payload_checksum=0,
+        producer_id=producer_id,
+        producer_epoch=epoch,
+    )
+    draft.payload_checksum = format_.payload_crc32c(draft, draft.payload)
+    return draft

@@ -1,0 +1,94 @@
+"""Composes what the protocols and features of one node share for appending and reading."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from replication.cluster_clock import ClusterClock
+from replication.group import GroupHost
+from replication.intervals import run_rounds
+from replication.ports import Ports, Service
+from replication.tasks import TaskOwner
+from streamlog.cluster.cluster import Cluster
+from streamlog.model.settings.live import LiveSettings
+from streamlog.model.settings.node import NodeConfig
+from streamlog.partitions import watermarks
+from streamlog.partitions.append import Appender
+from streamlog.partitions.conversion import Conversions
+from streamlog.partitions.counters import TrafficCounters
+from streamlog.partitions.deduplication import Deduplicator
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.racks import Racks
+from streamlog.partitions.record_ids import RecordIds
+from streamlog.partitions.retention import Retention
+from streamlog.serving.budget import ByteBudget
+from streamlog.serving.handlers import Handlers
+
+_LOG = logging.getLogger(__name__)
+
+
+class DataPlane:
+    """The partitions of a node, with the ways to append to them, read them and call their leaders.
+
+    All protocols use the same instance, so they share its memory budgets and its counters.
+    """
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        ports: Ports,
+        clock: ClusterClock,
+        cluster: Cluster,
+        raft: GroupHost,
+        counters: TrafficCounters,
+    ) -> None:
+        config, view = settings.now, cluster.view
+        self._settings, self._cluster = settings, cluster
+        self._tasks = TaskOwner(log_task_failure)
+        self.counters = counters
+        self.partitions = Partitions(config.node_id, view, raft)
+        deduplicator = Deduplicator(RecordIds(view, clock, ports.worker, self._tasks))
+        self.appender = Appender(view, clock, ports.worker, deduplicator, counters)
+        self.produce_budget = ByteBudget(config.node_inflight_bytes)
+        """Bounds the bytes of batches that were received and are not answered yet."""
+        self.fetch_budget = ByteBudget(config.fetch_buffer_bytes)
+        """Bounds the bytes that are being read from disk for clients."""
+        self.conversions = Conversions(ports.worker)
+        self.leader_calls = LeaderCalls(
+            config.node_id, view, raft, self.partitions, ports.network, log_task_failure
+        )
+        self.racks = Racks(config.node_id, view, raft, self.leader_calls, self._tasks)
+        self.retention = Retention(view, raft, clock)
+        settings.on_change(self._resize_budgets)
+
+    def services(self, handlers: Handlers) -> list[Service]:
+        """Return the services that other nodes call."""
+        serve = handlers.stream(partial(watermarks.serve_watermarks, self.partitions))
+        return [
+            Service(watermarks.SERVICE, {}, {"Watermarks": serve}, nodes_only=True),
+            self.leader_calls.service(),
+        ]
+
+    def start(self) -> None:
+        """Start retention. The node must know its metadata."""
+        self._cluster.on_replicas_changed(self.partitions.drop_removed)
+        self._tasks.start(
+            run_rounds(self.retention.round, lambda: self._settings.now.retention_check_ms),
+            "retention",
+        )
+
+    async def stop(self) -> None:
+        """Stop the background work, and fail the open calls to other nodes."""
+        await self._tasks.stop()
+        await self.leader_calls.stop()
+
+    def _resize_budgets(self, now: NodeConfig) -> None:
+        self.produce_budget.set_limit(now.node_inflight_bytes)
+        self.fetch_budget.set_limit(now.fetch_buffer_bytes)
+
+
+def log_task_failure(error: BaseException) -> None:
+    """Log the exception that ended a background task."""
+    _LOG.error("broker_task_failed", exc_info=error)

@@ -1,0 +1,64 @@
+"""AdminService: topics, nodes, moves of partitions, forced recovery, and what a node stores."""
+
+from __future__ import annotations
+
+from replication.ports import Call, Service
+from streamlog.protocols.native.admin import TopicService
+from streamlog.protocols.native.metadata import MetadataService
+from streamlog.protocols.native.metric_history import MetricHistory
+from streamlog.protocols.native.operations import OperationsService
+from streamlog.protocols.native.recovery import RecoveryService
+from streamlog.protocols.native.replicas import ReplicaService
+from streamlog.serving.handlers import Handlers
+from streamlog.v1 import admin_service_pb2 as pb
+
+
+def admin_service(
+    handlers: Handlers,
+    metadata: MetadataService,
+    topics: TopicService,
+    operations: OperationsService,
+    replicas: ReplicaService,
+    recovery: RecoveryService,
+    history: MetricHistory,
+) -> Service:
+    """Bind each method of AdminService to the code that answers it."""
+    unary, with_call = handlers.unary, handlers.with_call
+
+    async def describe(call: Call, _: pb.DescribeClusterRequest) -> pb.DescribeClusterResponse:
+        return metadata.for_call(call).describe_cluster()
+
+    methods = {
+        "CreateTopic": with_call(pb.CreateTopicRequest, topics.create_topic),
+        "AlterTopic": unary(pb.AlterTopicRequest, topics.alter_topic),
+        "AddPartitions": with_call(pb.AddPartitionsRequest, topics.add_partitions),
+        "DeleteTopic": unary(pb.DeleteTopicRequest, topics.delete_topic),
+        "ListTopics": with_call(pb.ListTopicsRequest, topics.list_topics),
+        "DescribeTopic": unary(pb.DescribeTopicRequest, topics.describe_topic),
+        "DescribeCluster": with_call(pb.DescribeClusterRequest, describe),
+        "DescribeReplicas": unary(pb.DescribeReplicasRequest, replicas.describe),
+        "GetMetricHistory": unary(pb.GetMetricHistoryRequest, history.get),
+        "SetNodeCondition": unary(pb.SetNodeConditionRequest, operations.set_node_condition),
+        "RemoveNode": unary(pb.RemoveNodeRequest, operations.remove_node),
+        "SetControllers": unary(pb.SetControllersRequest, operations.set_controllers),
+        "RaiseClusterVersion": unary(
+            pb.RaiseClusterVersionRequest, operations.raise_cluster_version
+        ),
+        "MovePartitions": unary(pb.MovePartitionsRequest, operations.move_partitions),
+        "SetReplicationFactor": unary(
+            pb.SetReplicationFactorRequest, operations.set_replication_factor
+        ),
+        "ListMoves": unary(pb.ListMovesRequest, operations.list_moves),
+        "Rebalance": unary(pb.RebalanceRequest, operations.rebalance),
+        "ForceRecoverPartition": with_call(
+            pb.ForceRecoverPartitionRequest,
+            lambda call, request: recovery.for_call(call).partition(request),
+        ),
+        # A node that starts without a majority of the metadata never gets as far as opening.
+        "ForceRecoverMetadata": with_call(
+            pb.ForceRecoverMetadataRequest,
+            lambda call, request: recovery.for_call(call).metadata(request),
+            early=True,
+        ),
+    }
+    return Service("streamlog.v1.AdminService", methods, {})

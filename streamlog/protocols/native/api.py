@@ -1,0 +1,115 @@
+"""Composes the public gRPC services of one node."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from replication.cluster_clock import ClusterClock
+from replication.group import GroupHost
+from replication.intervals import run_rounds
+from replication.ports import Ports, StreamHandler
+from replication.tasks import TaskOwner
+from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.problems import NodeProblems
+from streamlog.groups.groups import Groups
+from streamlog.groups.lag import GroupLagReader
+from streamlog.groups.service import GroupService
+from streamlog.groups.watch import GroupWatch
+from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.data_plane import DataPlane, log_task_failure
+from streamlog.protocols.native.access_service import AccessService
+from streamlog.protocols.native.admin import TopicService
+from streamlog.protocols.native.admin_service import admin_service
+from streamlog.protocols.native.fetch import FetchService
+from streamlog.protocols.native.log_service import log_service
+from streamlog.protocols.native.metadata import MetadataService
+from streamlog.protocols.native.metric_history import MetricHistory
+from streamlog.protocols.native.operations import OperationsService
+from streamlog.protocols.native.produce import ProduceService
+from streamlog.protocols.native.records.gateway import RecordService
+from streamlog.protocols.native.recovery import RecoveryService
+from streamlog.protocols.native.replicas import ReplicaService
+from streamlog.queues.queues import Queues
+from streamlog.serving.handlers import Handlers
+from streamlog.storage.store import NodeStore
+
+
+class NativeApi:
+    """The gRPC services of a node, and the periodic survey that feeds their metric history."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        ports: Ports,
+        clock: ClusterClock,
+        *,
+        store: NodeStore,
+        raft: GroupHost,
+        cluster: Cluster,
+        data: DataPlane,
+        consumer_groups: Groups,
+        queues: Queues,
+        login: StreamHandler,
+        problems: NodeProblems,
+    ) -> None:
+        node_id, view, counters = settings.now.node_id, cluster.view, data.counters
+        self._settings, self._tasks = settings, TaskOwner(log_task_failure)
+        self._handlers = handlers = Handlers()
+        metadata = MetadataService(settings, view, raft)
+        self._history = MetricHistory(metadata, view, clock)
+        self._history.queue_sampler.running = queues.coordinators.running
+        counters.step_of = self._history.step_of
+        groups = GroupService(node_id, consumer_groups, data.partitions, raft, view, counters)
+        self.group_coordinators = groups.routing
+        self.group_watch = GroupWatch(
+            consumer_groups, GroupLagReader(data.leader_calls), view, clock
+        )
+        produce = ProduceService(settings, data, clock)
+        fetch = FetchService(
+            data.partitions,
+            data.racks,
+            data.fetch_budget,
+            counters,
+            lambda: store.appended_bytes,
+            data.conversions,
+        )
+        log = log_service(handlers, settings, cluster, data.partitions, metadata, produce, fetch)
+        admin = admin_service(
+            handlers,
+            metadata,
+            TopicService(cluster, metadata),
+            OperationsService(node_id, cluster, metadata, raft),
+            ReplicaService(node_id, metadata, view, raft, ports.disk, store.damage, problems),
+            RecoveryService(settings, metadata, view, raft),
+            self._history,
+        )
+        self.records = RecordService(settings, replace(ports, clock=clock), [log, admin], view)
+        self.services = [
+            log,
+            admin,
+            groups.service(handlers),
+            AccessService(cluster, settings.now.authentication, login).service(handlers),
+            self.records.service(handlers),
+            *queues.services(handlers),
+            *data.services(handlers),
+        ]
+
+    def start(self) -> None:
+        """Accept calls from now on. The node must know its metadata."""
+        surveys = run_rounds(self._survey, lambda: self._settings.now.groups_survey_ms)
+        self._tasks.start(surveys, "lag and alarms of groups")
+        self.records.start()
+        self._handlers.open()
+
+    async def stop(self) -> None:
+        """Refuse new calls. Streams that are open end with the listener."""
+        self._handlers.close()
+        await self.records.stop()
+        await self._tasks.stop()
+
+    async def _survey(self) -> None:
+        interval_ms = self._settings.now.groups_survey_ms
+        await self.group_watch.round()
+        if (report := self.group_watch.latest) is not None:
+            self._history.surveyed(report.groups, interval_ms)
+        await self._history.survey_queues(interval_ms)

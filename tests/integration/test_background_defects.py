@@ -58,7 +58,7 @@ from streamlog.cli.node import server; server.STOP_AFTER_FAILURE_S = 0.1"""
 
 
 def test_a_defect_in_one_request_does_not_end_the_node(tmp_path):
-    defect = "from streamlog.protocols.native.admin import TopicService as C; C.list_topics = broken_later"
+    defect = "from streamlog.protocols.native.admin.topics import TopicService as C; C.list_topics = broken_later"
     with nodes(tmp_path, 1) as (node,):
         start_with(node, defect)
         node.until_healthy()

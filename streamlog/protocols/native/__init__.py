@@ -1,1 +1,4 @@
-"""What clients call: produce, fetch, offsets, metadata, administration."""
+"""The native gRPC API, with one folder or module for each service.
+
+Consumer groups and queues keep their services in their own packages, and `api` composes them all.
+"""

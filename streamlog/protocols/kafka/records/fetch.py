@@ -37,7 +37,7 @@ from streamlog.protocols.kafka.messages.fetch import (
 from streamlog.protocols.kafka.records.batches import HEADER_BYTES, kafka_header
 from streamlog.protocols.kafka.records.leaders import code_for_reader, find_readable_topic
 from streamlog.protocols.kafka.topic_ids import topic_of
-from streamlog.protocols.native.fetch import (
+from streamlog.protocols.native.log.fetch import (
     MAX_WAIT_MS_MAX,
     RESPONSE_BYTES_DEFAULT,
     RESPONSE_BYTES_MAX,

@@ -32,7 +32,7 @@ from streamlog.protocols.kafka.messages.produce import (
 )
 from streamlog.protocols.kafka.records.batches import draft_of, validated
 from streamlog.protocols.kafka.records.leaders import find_topic
-from streamlog.protocols.native.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
+from streamlog.protocols.native.log.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 

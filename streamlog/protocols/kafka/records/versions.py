@@ -26,7 +26,7 @@ from streamlog.protocols.kafka.messages.produce import (
 from streamlog.protocols.kafka.records.batches import fetched_batches
 from streamlog.protocols.kafka.records.message_sets import batch_of, messages_of
 from streamlog.protocols.kafka.topic_ids import topic_of
-from streamlog.protocols.native.fetch import RESPONSE_BYTES_MAX
+from streamlog.protocols.native.log.fetch import RESPONSE_BYTES_MAX
 
 PRODUCE_BATCHES_SINCE: Final = 3
 PRODUCE_TOPIC_IDS_SINCE: Final = 13

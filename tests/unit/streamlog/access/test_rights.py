@@ -5,7 +5,7 @@ import pytest
 from replication.errors import InvariantViolation
 from replication.ports import CallFailed, Service
 from streamlog.access import control
-from streamlog.protocols.native import fetch
+from streamlog.protocols.native.log import fetch
 from tests.support.simulated.closed_world import acl
 
 

@@ -19,7 +19,9 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, TOPIC_SETTINGS, TopicConfig
 from streamlog.partitions import partition
 from streamlog.partitions import per_partition as each
-from streamlog.protocols.native import admin, fetch, metadata, produce
+from streamlog.protocols.native import metadata
+from streamlog.protocols.native.admin import topics as admin
+from streamlog.protocols.native.log import fetch, produce
 from streamlog.protocols.native.records import publish, responses
 from streamlog.storage.segments import log_state
 from streamlog.storage.validation import BatchValidator

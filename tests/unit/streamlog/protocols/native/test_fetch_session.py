@@ -28,8 +28,8 @@ from streamlog.model.record_set import draft_of_values
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.partition import Partition, Run
 from streamlog.partitions.partitions import Partitions
-from streamlog.protocols.native import fetch
-from streamlog.protocols.native.fetch import FetchService
+from streamlog.protocols.native.log import fetch
+from streamlog.protocols.native.log.fetch import FetchService
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.by_listener import ByListener
 from streamlog.serving.error_mapping import to_streamlog_error

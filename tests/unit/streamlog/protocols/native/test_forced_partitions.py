@@ -9,7 +9,7 @@ import pytest
 
 from replication.types import GroupId, NodeId
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.native.recovery import RecoveryService
+from streamlog.protocols.native.admin.recovery import RecoveryService
 from streamlog.v1 import admin_service_pb2 as pb
 from tests.support.simulated.multiraft_cluster import Cluster
 

@@ -10,8 +10,13 @@ from consumer_groups.types import GroupName
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import TopicUnknown
 from streamlog.groups.watch import GroupTotals
-from streamlog.protocols.native import metric_history, queue_samples
-from streamlog.protocols.native.metric_history import STEP_MS, STEPS_MAX, TRAFFIC, MetricHistory
+from streamlog.protocols.native.admin import metric_history, queue_samples
+from streamlog.protocols.native.admin.metric_history import (
+    STEP_MS,
+    STEPS_MAX,
+    TRAFFIC,
+    MetricHistory,
+)
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1.queue_service_pb2 import QueueDescription
 from tests.support.simulated.client_world import ClientWorld, simulated

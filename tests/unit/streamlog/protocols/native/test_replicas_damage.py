@@ -12,9 +12,9 @@ from replication.ports import Disk
 from replication.types import METADATA_GROUP, GroupId, NodeId, Offset
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
-from streamlog.protocols.native import replicas
+from streamlog.protocols.native.admin import replicas
+from streamlog.protocols.native.admin.replicas import ReplicaService
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.protocols.native.replicas import ReplicaService
 from streamlog.storage.damage import DamagedRange, DamageReports
 from streamlog.v1 import admin_service_pb2 as pb
 from tests.support.fakes.memory_group import MemoryGroup

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from replication.ports import Call, Service
-from streamlog.protocols.native.admin import TopicService
+from streamlog.protocols.native.admin.metric_history import MetricHistory
+from streamlog.protocols.native.admin.operations import OperationsService
+from streamlog.protocols.native.admin.recovery import RecoveryService
+from streamlog.protocols.native.admin.replicas import ReplicaService
+from streamlog.protocols.native.admin.topics import TopicService
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.protocols.native.metric_history import MetricHistory
-from streamlog.protocols.native.operations import OperationsService
-from streamlog.protocols.native.recovery import RecoveryService
-from streamlog.protocols.native.replicas import ReplicaService
 from streamlog.serving.handlers import Handlers
 from streamlog.v1 import admin_service_pb2 as pb
 

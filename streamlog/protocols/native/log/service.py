@@ -7,10 +7,10 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.offsets import list_offsets
 from streamlog.partitions.partitions import Partitions
-from streamlog.protocols.native.fetch import FetchService
+from streamlog.protocols.native.log.fetch import FetchService
+from streamlog.protocols.native.log.produce import ProduceService
+from streamlog.protocols.native.log.trim import trim_partitions
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.protocols.native.produce import ProduceService
-from streamlog.protocols.native.trim import trim_partitions
 from streamlog.serving.handlers import Handlers
 from streamlog.v1 import log_service_pb2 as pb
 

@@ -22,8 +22,8 @@ from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.watch import GroupTotals
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.native.admin.queue_samples import QUEUE, QueueSampler
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.protocols.native.queue_samples import QUEUE, QueueSampler
 from streamlog.v1 import admin_service_pb2 as pb
 
 STEP_MS: Final = 10_000

@@ -6,8 +6,8 @@ from replication.ports import Call
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.protocols.native.admin.operations import assignments_of
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.protocols.native.operations import assignments_of
 from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import admin_service_pb2 as pb
 

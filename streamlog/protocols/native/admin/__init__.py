@@ -1,0 +1,1 @@
+"""AdminService, the gRPC API for topics, nodes and the placement of partitions."""

@@ -1,0 +1,1 @@
+"""LogService, the gRPC API for producing and fetching batches."""

@@ -25,6 +25,7 @@ from streamlog.model.record_set import (
     decode_payload,
     new_decompressor,
 )
+from streamlog.model.varint import zigzag_varint
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 PIECE_BYTES: Final = 1024 * 1024
@@ -140,11 +141,11 @@ def kafka_record_bytes(record: KafkaRecord) -> bytes:
     """Return the record as it stands in a batch, with its length before it."""
     fields = [
         b"\0",
-        _varint(record.timestamp_delta_ms),
-        _varint(record.offset_delta),
+        zigzag_varint(record.timestamp_delta_ms),
+        zigzag_varint(record.offset_delta),
         _sized(record.key),
         _sized(record.value),
-        _varint(len(record.headers)),
+        zigzag_varint(len(record.headers)),
     ]
     for name, value in record.headers:
         fields += _sized(name.encode()), _sized(value)
@@ -184,14 +185,5 @@ def _read_bytes(plain: bytes, at: int) -> tuple[bytes | None, int]:
     return plain[at : at + size], at + size
 
 
-def _varint(number: int) -> bytes:
-    encoded, rest = bytearray(), number << 1 ^ number >> 63
-    while rest >= 0x80:
-        encoded.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    encoded.append(rest)
-    return bytes(encoded)
-
-
 def _sized(content: bytes | None) -> bytes:
-    return _varint(-1) if content is None else _varint(len(content)) + content
+    return zigzag_varint(-1) if content is None else zigzag_varint(len(content)) + content

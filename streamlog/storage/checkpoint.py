@@ -25,6 +25,7 @@ from google.protobuf.message import DecodeError
 from replication.errors import StorageFailed
 from replication.ports import Disk
 from replication.types import GroupId, whole
+from streamlog.model.varint import varint
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed, write_sealed
 from streamlog.storage.v1 import storage_pb2
 
@@ -63,7 +64,7 @@ async def write(
     """
     parts = [message.SerializeToString(deterministic=True)]
     for group_id in sorted(groups):
-        parts.append(bytes((_GROUPS_TAG,)) + _varint(len(groups[group_id])))
+        parts.append(bytes((_GROUPS_TAG,)) + varint(len(groups[group_id])))
         parts.append(groups[group_id])
     content = b"".join(parts)
     await write_content(disk, message.generation, content)
@@ -124,12 +125,3 @@ async def _generations(disk: Disk) -> list[int]:
             except ValueError:
                 continue  # Not a checkpoint's name; left alone.
     return found
-
-
-def _varint(value: int) -> bytes:
-    encoded = bytearray()
-    while value > 0x7F:
-        encoded.append(value & 0x7F | 0x80)
-        value >>= 7
-    encoded.append(value)
-    return bytes(encoded)

@@ -17,6 +17,7 @@ from typing import Final
 from streamlog.client.arguments import any_milliseconds
 from streamlog.model.errors import Reason
 from streamlog.model.record_set import HEADERS_MAX
+from streamlog.model.varint import varint
 
 RECORDS_MAX: Final = 16_384
 """Records in one batch."""
@@ -29,16 +30,6 @@ TIMESTAMP_MS_MIN: Final = -TIMESTAMP_MS_MAX
 """The difference of any two timestamps fits in the 64 bits of a record's delta."""
 
 Headers = Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None]
-
-
-def varint(value: int) -> bytes:
-    """Protobuf's base-128 encoding of an unsigned number."""
-    encoded = bytearray()
-    while value > 0x7F:
-        encoded.append(value & 0x7F | 0x80)
-        value >>= 7
-    encoded.append(value)
-    return bytes(encoded)
 
 
 _LOW: Final = tuple(varint(value) for value in range(128))

@@ -21,6 +21,8 @@ from dataclasses import field, fields
 from functools import cache
 from typing import Any, ClassVar, Final, TypeVar
 
+from streamlog.model.varint import varint
+
 ELEMENTS_MAX: Final = 65_536
 """Of all arrays and tagged fields of a message together."""
 STRING_BYTES_MAX: Final = 2**15 - 1
@@ -231,7 +233,7 @@ def _sized(content: _Content, length: struct.Struct, flexible: bool, nullable: b
 
     def write(put: _Put, value: Any) -> None:
         size = (-1 if nullable else 0) if value is None else len(value)
-        put(_varint(size + 1) if flexible else length.pack(size))
+        put(varint(size + 1) if flexible else length.pack(size))
         if size > 0:
             write_content(put, value)
 
@@ -255,9 +257,3 @@ def _utf8(text: str) -> bytes:
     if len(data) > STRING_BYTES_MAX:
         return data[:STRING_BYTES_MAX].decode(errors="ignore").encode()
     return data
-
-
-def _varint(value: int) -> bytes:
-    if value < 0x80:
-        return value.to_bytes()
-    return (value & 0x7F | 0x80).to_bytes() + _varint(value >> 7)

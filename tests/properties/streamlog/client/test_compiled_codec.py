@@ -26,7 +26,7 @@ from streamlog.client.consume.columns import decode_columns
 from streamlog.client.consume.decoding import decode_records
 from streamlog.client.errors import DataCorrupt
 from streamlog.client.produce.partition_queue import Batch, PartitionQueue
-from streamlog.client.produce.record_encoder import RECORDS_MAX, TIMESTAMP_MS_MAX, varint
+from streamlog.client.produce.record_encoder import RECORDS_MAX, TIMESTAMP_MS_MAX
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.transport import Environment
 from streamlog.model.batch import (
@@ -37,6 +37,7 @@ from streamlog.model.batch import (
     payload_crc32c,
 )
 from streamlog.model.record_set import new_decompressor
+from streamlog.model.varint import varint
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.record_pb2 import Header, Record, RecordSet
 from tests.support.codecs import needs_codec, using

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from streamlog.client import Producer, sync
-from streamlog.client.produce.record_encoder import RECORDS_MAX, VARINTS, varint
+from streamlog.client.produce.record_encoder import RECORDS_MAX, VARINTS
+from streamlog.model.varint import varint
 from streamlog.v1.record_pb2 import Record, RecordSet
 from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 

@@ -1,0 +1,22 @@
+"""Base-128 variable-length integers, as protobuf and Kafka write them.
+
+Each format keeps its own decoder, because they differ in what they accept: Kafka's requests allow
+five bytes, Kafka's records refuse padding, and protobuf allows both ten bytes and padding.
+"""
+
+
+def varint(value: int) -> bytes:
+    """Encode an integer that is not negative."""
+    if value < 0x80:
+        return value.to_bytes()
+    encoded = bytearray()
+    while value > 0x7F:
+        encoded.append(value & 0x7F | 0x80)
+        value >>= 7
+    encoded.append(value)
+    return bytes(encoded)
+
+
+def zigzag_varint(value: int) -> bytes:
+    """Encode a signed 64-bit integer, so that small negative values stay short."""
+    return varint(value << 1 ^ value >> 63)

@@ -22,7 +22,6 @@ import google_crc32c
 from consumer_groups.types import GroupName
 from streamlog.client.produce.partition_queue import SEQUENCE_MODULUS
 from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_record, headers_fields
-from streamlog.client.produce.topic_writer import default_partitioner
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.batch import (
     APPEND_TIME,
@@ -38,6 +37,7 @@ from streamlog.model.batch import (
     payload_crc32c,
 )
 from streamlog.model.errors import Reason
+from streamlog.model.partitioning import default_partitioner
 from streamlog.model.record_set import MalformedPayload, inflate, new_compressor, new_decompressor
 from streamlog.model.status_details import encode as encode_status
 from streamlog.v1.batch_pb2 import CONTROL_TYPE_LEADER_NO_OP, ControlRecord, RecordBatch

@@ -1,4 +1,15 @@
-"""How partitions are identified."""
+"""How partitions are identified, and which partition a key belongs to."""
+
+from zlib import crc32
 
 PartitionId = tuple[int, int]
 """The id of a topic and the number of one of its partitions."""
+
+
+def default_partitioner(key: bytes) -> int:
+    """Return the CRC-32 (IEEE) of a key. The key's partition is that number modulo their count.
+
+    Producers, scheduled messages and the outbox all route by it, so that a key stays in one
+    partition. It equals librdkafka's partitioner `consistent`.
+    """
+    return crc32(key)

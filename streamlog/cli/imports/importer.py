@@ -15,8 +15,8 @@ from streamlog.cli.imports.source import Fetched, Offsets, Source
 from streamlog.cli.imports.topics import TopicPlan, pairs_of, provide_topics, start_over
 from streamlog.cli.places import first_of
 from streamlog.client import TopicPartition
-from streamlog.client.produce.topic_writer import default_partitioner
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.partitioning import default_partitioner
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
 
 LOOK_S: Final = 2.0

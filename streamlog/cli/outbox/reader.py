@@ -25,9 +25,9 @@ from streamlog.cli.outbox.table import ROW_BYTES_MAX, Locked, Row, RowId, Table
 from streamlog.cli.output import echo
 from streamlog.client import ClientError, TopicUnknown
 from streamlog.client.connections.cluster_metadata import TopicView
-from streamlog.client.produce.topic_writer import default_partitioner
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.partitioning import default_partitioner
 from streamlog.model.redaction import redact_urls
 
 POLL_S: Final = 0.1

@@ -55,16 +55,12 @@ from streamlog.client.produce.record_encoder import (
 )
 from streamlog.client.produce.record_forms import RecordParts, Sendable, name_record, parts_of
 from streamlog.client.produce.sender import Losses, Sender, SendPolicy
-from streamlog.client.produce.topic_writer import (
-    Partitioner,
-    TopicWriter,
-    default_partitioner,
-    too_large,
-)
+from streamlog.client.produce.topic_writer import Partitioner, TopicWriter, too_large
 from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
+from streamlog.model.partitioning import default_partitioner
 from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
 
 IN_FLIGHT_MAX: Final = 5

@@ -40,6 +40,7 @@ from streamlog.client.produce.record_encoder import (
 from streamlog.client.produce.record_forms import Sendable
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.errors import Reason
+from streamlog.model.partitioning import default_partitioner
 
 _VARINTS_END: Final = RECORDS_MAX - 64
 """Key and value together below this: every length has its varint in the table."""
@@ -50,11 +51,6 @@ together is stored together, and over time it is spread evenly."""
 
 Partitioner = Callable[[bytes], int]
 """Hash of a key, not negative; the partition is its remainder by the number of partitions."""
-
-
-def default_partitioner(key: bytes) -> int:
-    """CRC-32 (IEEE), as the routing function "crc32" says; librdkafka's `consistent`."""
-    return crc32(key)
 
 
 class TopicWriter:

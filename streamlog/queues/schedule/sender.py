@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import zlib
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import cache, partial
@@ -13,6 +12,7 @@ from typing import Final
 from replication.background import is_defect
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import default_partitioner
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule import decisions, holds
@@ -132,7 +132,7 @@ class Sender:
             record = entry.parsed().record
             record.timestamp_delta_ms = now_ms
             key = record.key if record.HasField("key") else id_.encode()
-            partition = zlib.crc32(key) % round_.partition_count
+            partition = default_partitioner(key) % round_.partition_count
             batches.setdefault(partition, []).append(record)
             if is_own and partition not in self._tried and held_reason(entry.owner):
                 self._withdrawn[id_] = None

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from replication.ports import CallFailed
-from streamlog.client.produce.topic_writer import default_partitioner
+from streamlog.model.partitioning import default_partitioner
 from streamlog.queues.logs import Logs
 from streamlog.queues.schedule import decisions, sorted_items
 from streamlog.queues.schedule.sorted_items import SortedItems

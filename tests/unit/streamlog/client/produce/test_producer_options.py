@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from streamlog.client import BufferFull, Producer
-from streamlog.client.produce.topic_writer import default_partitioner
+from streamlog.model.partitioning import default_partitioner
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 

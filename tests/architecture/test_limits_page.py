@@ -25,7 +25,8 @@ from streamlog.model.settings import address, node, queue, topic
 from streamlog.partitions import record_ids
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
-from streamlog.protocols.native import access_service, fetch
+from streamlog.protocols.native import access as access_service
+from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
 from streamlog.queues import allowance
 from streamlog.queues.core import definition, dispatcher, state

@@ -38,7 +38,6 @@ SERVER_MODULES = {
     "grpcio-health-checking": "grpc_health",
     "grpcio-reflection": "grpc_reflection",
     "prometheus-client": "prometheus_client",
-    "pydantic": "pydantic",
     "pyjwt": "jwt",
     "rich": "rich",
     "typer": "typer",

@@ -8,13 +8,12 @@ by conditional appends, so that its predecessor writes no further checkpoint.
 
 from __future__ import annotations
 
+import json
 from binascii import crc32
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from dataclasses import dataclass
-from typing import Final, Literal
-
-from pydantic import TypeAdapter, ValidationError
+from dataclasses import asdict, dataclass
+from typing import Any, Final, Literal, TypeVar
 
 from streamlog.client import Client, ConditionFailed, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
@@ -28,6 +27,8 @@ SETTINGS: Final = {
     "max.batch.bytes": "16MiB",
 }
 READ_AHEAD_BYTES: Final = 64 * 1024
+
+T = TypeVar("T")
 
 Runs = tuple[tuple[int, int], ...]
 """Source offsets, as ascending half-open ranges."""
@@ -77,8 +78,44 @@ class Checkpoint:
     """The offset here from which on there are records of others."""
     version: Literal[1] = 1
 
+    def to_json(self) -> bytes:
+        """Return the value of the checkpoint's record."""
+        return json.dumps(asdict(self), separators=(",", ":"), ensure_ascii=False).encode()
 
-_JSON: Final = TypeAdapter(Checkpoint)
+    @classmethod
+    def from_json(cls, value: bytes) -> Checkpoint:
+        """Parse a record's value. Raises ValueError if it is not a checkpoint of this version."""
+        try:
+            fields = json.loads(value)
+            if fields["version"] != 1:
+                raise ValueError("the checkpoint has another version")
+            foreign_from = fields["foreign_from"]
+            return cls(
+                source_identity=_typed(fields["source_identity"], str),
+                topic_id=_typed(fields["topic_id"], int),
+                position=_typed(fields["position"], int),
+                end=_typed(fields["end"], int),
+                intents=tuple(
+                    Intent(_runs(each["runs"]), _typed(each["digest"], str))
+                    for each in fields["intents"]
+                ),
+                last_runs=_runs(fields["last_runs"]),
+                last_end=_typed(fields["last_end"], int),
+                maps_from=_typed(fields["maps_from"], int),
+                foreign_from=None if foreign_from is None else _typed(foreign_from, int),
+            )
+        except (KeyError, TypeError, RecursionError) as error:
+            raise ValueError("the value is not a checkpoint") from error
+
+
+def _typed(value: Any, kind: type[T]) -> T:
+    if type(value) is not kind:
+        raise TypeError(f"{value!r} is not of type {kind.__name__}")
+    return value
+
+
+def _runs(pairs: Any) -> Runs:
+    return tuple((_typed(start, int), _typed(end, int)) for start, end in pairs)
 
 
 def checkpoint_topic(topic: str) -> str:
@@ -152,7 +189,7 @@ class CheckpointLog:
 
     async def write(self, checkpoint: Checkpoint) -> None:
         """Unless another importer has begun."""
-        record = (None, _JSON.dump_json(checkpoint), checkpoint.position + 1)
+        record = (None, checkpoint.to_json(), checkpoint.position + 1)
         try:
             place = await self._here.producer.append_batch(
                 *self._pair, [record], expected_end_offset=self._end
@@ -166,8 +203,8 @@ class CheckpointLog:
 
     def _parsed(self, record: ConsumerRecord) -> Checkpoint:
         try:
-            return _JSON.validate_json(record.value)
-        except ValidationError:
+            return Checkpoint.from_json(record.value or b"")
+        except ValueError:
             raise CommandFailed(
                 f"{record.topic}/{record.partition} has no checkpoint of this version at offset"
                 f" {record.offset}; that topic is for the import of {self._topic} alone"

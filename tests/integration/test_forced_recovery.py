@@ -6,7 +6,6 @@ import asyncio
 import json
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -23,6 +22,7 @@ from streamlog.client import (
 )
 from streamlog.tools.local_cluster import LocalCluster, serves
 from tests.support.patience import PATIENT
+from tests.support.processes.forked_commands import run_forked
 
 pytestmark = pytest.mark.long
 
@@ -32,15 +32,7 @@ CONTROLLERS = {1, 2, 3}
 
 
 async def streamlog(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return await asyncio.to_thread(
-        subprocess.run,
-        [sys.executable, "-m", "streamlog.cli.main", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=WAIT_S,
-        check=False,
-        stdin=subprocess.DEVNULL,
-    )
+    return await asyncio.to_thread(run_forked, arguments)
 
 
 async def serving(address: str) -> None:

@@ -12,11 +12,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.support.processes.forked_commands import run_forked
 from tests.support.processes.node_processes import WAIT_SECONDS, free_addresses, until
 
 COMMAND = [sys.executable, "-m", "streamlog.cli.main"]
 TIMEOUT_S = 180
-"""Of one command; against a hang, on however slow a machine."""
+"""The limit for one command. It only guards against a hang, however slow the machine is."""
 NODES = 3
 UNDECIDED = re.compile(
     "did not answer within|no node answers|METADATA_UNAVAILABLE|METADATA_OUTCOME_UNKNOWN"
@@ -37,19 +38,9 @@ class Shell:
         }
 
     def run(self, *arguments: str, stdin: str | bytes = b"") -> subprocess.CompletedProcess[str]:
-        """To its end; never a traceback."""
+        """Run a command to its end. It must not print a traceback."""
         text = stdin.encode() if isinstance(stdin, str) else stdin
-        done = subprocess.run(
-            [*COMMAND, *arguments],
-            input=text,
-            capture_output=True,
-            timeout=TIMEOUT_S,
-            env=self.environment,
-            check=False,
-        )
-        result = subprocess.CompletedProcess(
-            done.args, done.returncode, done.stdout.decode(), done.stderr.decode()
-        )
+        result = run_forked(arguments, self.environment, text)
         assert "Traceback" not in result.stderr, result.stderr
         return result
 
@@ -96,10 +87,9 @@ class Shell:
         until(made, f"topic {topic} is made")
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """As at a terminal: Ctrl-C reaches it, also when these tests themselves run in the
-        background, where shells have it ignored."""
+        """Start a command in a new interpreter, with pipes to and from it."""
         return subprocess.Popen(
-            ["env", "--default-signal=INT", *COMMAND, *arguments],
+            [*COMMAND, *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -6,7 +6,6 @@ import json
 import os
 import stat
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -15,6 +14,7 @@ from streamlog.cli import profiles
 from streamlog.cli.profiles import Profiles, load, profiles_file, save
 from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from tests.support.processes.forked_commands import run_forked
 
 ONE, TWO = "10.0.0.1:9092", "10.0.0.2:9092,[::1]:9093"
 
@@ -32,14 +32,7 @@ def stored(tmp_path: Path) -> Path:
 
 def streamlog(tmp_path: Path, *arguments: str, **more: str) -> subprocess.CompletedProcess[str]:
     clean = {k: v for k, v in os.environ.items() if not k.startswith("STREAMLOG_")}
-    return subprocess.run(
-        [sys.executable, "-m", "streamlog.cli.main", *arguments],
-        capture_output=True,
-        text=True,
-        check=False,
-        stdin=subprocess.DEVNULL,
-        env={**clean, **environment(tmp_path, **more)},
-    )
+    return run_forked(arguments, {**clean, **environment(tmp_path, **more)})
 
 
 def test_what_is_saved_is_loaded(tmp_path: Path) -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +12,7 @@ import pytest
 import typer.main
 
 from streamlog.cli.main import build
+from tests.support.processes.forked_commands import run_forked
 
 ROOT = Path(__file__).parents[4]
 APPLICATION: Any = typer.main.get_command(build())
@@ -132,12 +131,7 @@ def test_the_documents_name_only_commands_that_exist() -> None:
 @pytest.mark.parametrize("arguments", [(), *[(name,) for name in GROUPS]])
 def test_a_group_without_a_command_shows_its_help(arguments: tuple[str, ...]) -> None:
     """What there is to choose from, and exit code 2, because nothing was done."""
-    done = subprocess.run(
-        [sys.executable, "-m", "streamlog.cli.main", *arguments],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_forked(arguments)
     assert done.returncode == 2
     assert "Commands:" in done.stdout
     assert "..." not in done.stdout.partition("Commands:")[2]

@@ -23,20 +23,14 @@ from streamlog.node.process.resolved_settings import (
     unknown_variables,
 )
 from streamlog.node.process.setting_names import flag_of, variable_of
+from tests.support.processes.forked_commands import run_forked
 
 
 def run(
     *arguments: str, environment: dict[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
     """`streamlog server` as an operator starts it; never with a port of its own."""
-    return subprocess.run(
-        [sys.executable, "-m", "streamlog.cli.main", "server", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-        env={**os.environ, **(environment or {})},
-    )
+    return run_forked(["server", *arguments], {**os.environ, **(environment or {})})
 
 
 def test_every_setting_is_an_option_with_a_variable() -> None:
@@ -220,14 +214,7 @@ def config(
     *arguments: str, environment: dict[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
     clean = {k: v for k, v in os.environ.items() if not k.startswith("STREAMLOG_")}
-    return subprocess.run(
-        [sys.executable, "-m", "streamlog.cli.main", "config", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-        env=clean | (environment or {}),
-    )
+    return run_forked(["config", *arguments], clean | (environment or {}))
 
 
 def test_config_show(tmp_path: Path) -> None:

@@ -1,18 +1,21 @@
-"""For all tests: none fails because the machine is busy, and what passed once passes again.
+"""Settings for all tests: their tiers, and what makes a run repeatable.
 
-Properties are tried on the same examples in every run. To look for new ones:
+Hypothesis tries the same examples in every run. To look for new ones, run
 `pytest --hypothesis-profile=explore tests/properties`.
 """
 
 from __future__ import annotations
 
 import gc
+import signal
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.constants_ast import is_local_module_file
 
 from jepsen_like.sim.ports.scheduler import silence
+from tests.support import skips
+from tests.support.tiers import assign_tier
 
 settings.register_profile(
     "repeatable",
@@ -40,6 +43,29 @@ pytest.MonkeyPatch().setattr(
 )
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(skips)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    assign_tier(item)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def children_receive_signals() -> None:
+    """Make the tests independent of how they were started.
+
+    `nohup` ignores SIGHUP, and a shell ignores SIGINT and SIGQUIT in a background job. A child
+    process inherits an ignored signal, but not a handler.
+    """
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
 @pytest.fixture(scope="module", autouse=True)
 def earlier_objects_are_frozen() -> None:
     """Keep what earlier modules left alive out of later garbage collections.
@@ -53,8 +79,7 @@ def earlier_objects_are_frozen() -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """With `--reruns`: a test that passed at last is a defect all the same, and this is what was
-    seen of it."""
+    """Print the first failure of each test that `--reruns` tried again. It is still a defect."""
     for report in terminalreporter.getreports("rerun"):
         terminalreporter.section(f"failed before it passed: {report.nodeid}")
         terminalreporter.line(str(report.longrepr))

@@ -4,6 +4,8 @@ import importlib
 
 import pytest
 
+pytestmark = pytest.mark.quick
+
 RELEASED = {
     "streamlog.doctor": ["diagnose", "Finding", "Severity"],
     "streamlog.cli.node.local_cluster": ["LocalCluster", "forget_client_variables"],

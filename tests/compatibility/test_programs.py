@@ -37,6 +37,7 @@ def test_programs_of_3487d84_run_unchanged(program: Path, cluster: LocalCluster)
     run(sys.executable, program, cluster.bootstrap)
 
 
+@pytest.mark.quick
 async def test_the_program_of_1133edc_runs_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,15 +28,14 @@ from tests.support.processes.cli_shell import Shell
 from tests.support.processes.kafka_traffic import confluent_consumer, confluent_read
 from tests.support.processes.node_processes import WAIT_SECONDS, until
 from tests.support.processes.raw_client import RawNode
-
-pytestmark = pytest.mark.long
+from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
 HEALTHY = {"ok", "normal after a crash"}
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.partition(".")[0])
-@pytest.mark.parametrize("ended", ["stopped", "killed"])
+@pytest.mark.parametrize("ended", tiered(["killed", "stopped"], ci=1))
 async def test_stored_data_opens_whole(
     archive: Path, ended: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,6 +16,8 @@ from streamlog.cli.main import build
 from streamlog.model.settings.setting import current_key
 from tests.compatibility.surface import SETTINGS, Facts, breaks, of_signature, surface
 
+pytestmark = pytest.mark.quick
+
 RECORDED = {
     commit: json.loads((Path(__file__).parent / f"surface-{commit}.json").read_text())
     for commit in ("3487d84", "1133edc")

@@ -420,7 +420,6 @@ def test_a_closed_pipe_ends_the_command_quietly(shell: Shell) -> None:
         assert printed.count("\n") == ("head" in line)
 
 
-@pytest.mark.long
 def test_without_a_majority_commands_say_so(tmp_path: Path) -> None:
     """Nothing hangs, nobody is named as a leader who is none, and what may have happened is not
     told as refused."""

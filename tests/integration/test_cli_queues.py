@@ -57,6 +57,7 @@ def desk(kafka_node):
         yield Desk(client, kafka_node.bootstrap)
 
 
+@pytest.mark.quick
 def test_a_queue_from_its_creation_to_its_end(desk):
     wanted = "--key 'eu.#' --header 'n~=1.5..' --any-header 'a^=x' --any-header b= --not-header c"
     assert desk.json(f"create @ -t @ {wanted} --set lease.ms=2m")["created"]

@@ -14,6 +14,7 @@ from streamlog.model.command_failure import CommandFailed
 from tests.support.processes.node_processes import until
 
 
+@pytest.mark.quick
 def test_messages_are_added_listed_moved_and_cancelled(kafka_node, monkeypatch):
     monkeypatch.setattr(schedule, "PAGE_MESSAGES_MAX", 1)
     topic, application = uuid4().hex, build(["schedule"])

@@ -22,8 +22,6 @@ from streamlog.tools.local_cluster import LocalCluster
 from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S, Shell, dev
 from tests.support.processes.node_processes import until
 
-pytestmark = pytest.mark.long
-
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shell(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Shell]:

@@ -48,6 +48,7 @@ async def leader_of(admin: Admin, topic: str, partition: int) -> int:
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.quick
 async def test_a_killed_leader_costs_nothing(cluster: LocalCluster) -> None:
     """Records sent before, while and after the leader is killed are all there, once, in order of
     their keys; a consumer that was reading goes on at the new leader."""

@@ -13,8 +13,6 @@ from streamlog.model.settings.security import CERTS_DIR_FILES, missing_to_be_clo
 from streamlog.node.process.resolved_settings import resolve
 from tests.support.processes.node_processes import free_addresses, until
 
-pytestmark = pytest.mark.long
-
 DEPLOY = Path(__file__).parents[2] / "deploy"
 BASE, SECURE = (
     yaml.safe_load((DEPLOY / name).read_text())["services"]

@@ -198,7 +198,6 @@ async def test_failed_handshakes_do_not_flood_the_log(node: Node) -> None:
     assert b"streamlog_" in node.get("/metrics")
 
 
-@pytest.mark.long
 def test_a_handshake_that_stalls_is_ended(node: Node) -> None:
     with connect(node.bootstrap) as client, connect(node.operations[1]) as operator:
         assert client.recv(1) == operator.recv(1) == b""
@@ -241,7 +240,6 @@ async def test_bad_jwts_get_one_answer_and_the_log_says_why(node: Node) -> None:
         assert await who(channel, token(exp=time.time() - 60)) == "SESSION_EXPIRED"
 
 
-@pytest.mark.long
 async def test_a_stream_ends_with_its_jwt_or_its_key(own_node: Node) -> None:
     provider = own_node.provider
     async with own_node.channel() as channel:
@@ -268,7 +266,6 @@ async def test_known_keys_hold_while_the_provider_fails(node: Node) -> None:
     await node.logs("oidc_keys_unavailable.*more than")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "method",
     [
@@ -336,7 +333,6 @@ async def logins(node: Node) -> tuple[list[bytes], list[bytes]]:
     return [*map(str.encode, texts), *stored], said
 
 
-@pytest.mark.long
 async def test_no_secret_is_in_anything_that_is_shown(own_node: Node) -> None:
     node = own_node
     secrets, shown = await logins(node)

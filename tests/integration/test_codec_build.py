@@ -13,6 +13,8 @@ import pytest
 
 from streamlog.client.compiled import SWITCH
 
+pytestmark = pytest.mark.exhaustive
+
 ROOT = Path(__file__).parents[2]
 SOURCE = "streamlog/client/_codec.c"
 CAN_COMPILE = shutil.which("cc") and Path(sysconfig.get_path("include"), "Python.h").exists()

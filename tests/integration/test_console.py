@@ -69,6 +69,7 @@ def test_looking_changes_nothing(visitor, client):
     assert client.admin().list_topics() == before
 
 
+@pytest.mark.quick
 def test_a_topic_is_created_changed_and_deleted(visitor, client):
     admin, settings = client.admin(), "/topic/settings?topic=made"
     refused = visitor.submit("/topics/new", action="create", name="made", partitions="many")
@@ -95,6 +96,7 @@ def test_a_topic_is_created_changed_and_deleted(visitor, client):
     assert visitor.open("/topic", topic="made").status_code == 404
 
 
+@pytest.mark.quick
 def test_a_record_is_produced_and_shown_in_each_form(visitor, client, topic):
     form = f"/topic/produce?topic={topic}"
     visitor.submit(form, action="produce", key="k", value='{"a":\r\n1}', headers="h=1=2\r\n")

@@ -7,7 +7,6 @@ import pytest
 from jepsen_like.crash_states.runs import examine, share_of
 from jepsen_like.crash_states.workloads import WORKLOADS, Workload
 
-pytestmark = pytest.mark.long
 STATES = 5_000
 """Of all workloads together."""
 SEED = 1

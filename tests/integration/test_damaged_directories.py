@@ -22,8 +22,6 @@ from streamlog.model.command_failure import CommandFailed
 from tests.support.patience import PATIENT
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
-pytestmark = pytest.mark.long
-
 RECORDS = 60
 INSTEAD = "on an empty data directory and under a node id that was never used"
 Damage = Callable[[Path, Path], object]

@@ -22,8 +22,6 @@ from streamlog.storage.journal.frame import (
 from tests.support.patience import PATIENT
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
-pytestmark = pytest.mark.long
-
 RECORDS = 20
 
 

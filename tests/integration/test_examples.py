@@ -25,8 +25,6 @@ from google.protobuf.message_factory import GetMessageClass
 
 from streamlog.v1 import admin_service_pb2, record_service_pb2
 
-pytestmark = pytest.mark.long
-
 SERVICES = {
     service.full_name: service
     for module in (admin_service_pb2, record_service_pb2)

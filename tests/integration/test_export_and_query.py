@@ -85,7 +85,7 @@ def files():
     return sorted(path.name for path in Path().iterdir())
 
 
-@pytest.mark.parametrize("form", ["parquet", pytest.param("csv", marks=pytest.mark.long)])
+@pytest.mark.parametrize("form", ["parquet", "csv"])
 def test_a_stopped_export_resumes_with_each_record_once(shell, form):
     """After a write that fails half way, then SIGKILL before a checkpoint, within one, and when the
     file has just appeared. The rest has the columns of the beginning."""
@@ -107,7 +107,6 @@ def test_a_stopped_export_resumes_with_each_record_once(shell, form):
     assert files() == [name]
 
 
-@pytest.mark.long
 def test_an_export_that_can_not_be_resumed(shell, client, topic):
     """With other arguments, while another one runs, when records are gone, when its file is cut."""
     producer = client.producer()
@@ -139,14 +138,13 @@ def test_a_file_is_not_replaced_unasked(shell):
     assert READERS["csv"]("o.csv")["key"].to_pylist() == ["k1195", "k1198"]
 
 
-@pytest.mark.long
+@pytest.mark.quick
 def test_json_lines_can_be_produced_again(shell, client, topic):
     shell.ok("export", "odd-ones", "--to", "o.jsonl")
     shell.ok("produce", topic, "-f", "json", "--file", "o.jsonl")
     assert [r[3:] for r in client.read(topic)] == [r[3:] for r in client.read("odd-ones")]
 
 
-@pytest.mark.long
 def test_invalid_values_are_kept_on_request(shell):
     shell.ok("export", "odd-ones", "--to", "o.csv", "--values", "json", "--keep-invalid")
     with Path("o.csv").open(newline="") as file:
@@ -156,7 +154,6 @@ def test_invalid_values_are_kept_on_request(shell):
     assert (binary["invalid_value"], binary["invalid_value_encoding"]) == ("/wA=", "base64")
 
 
-@pytest.mark.long
 def test_protobuf_by_a_descriptor_set(shell, client, topic):
     descriptors = FileDescriptorSet()
     record_pb2.DESCRIPTOR.CopyToProto(descriptors.file.add())
@@ -167,6 +164,7 @@ def test_protobuf_by_a_descriptor_set(shell, client, topic):
     assert (row["name"], row["value"]) == ("n", "dg==")
 
 
+@pytest.mark.quick
 def test_queries(shell):
     """Filters, a self-join, a scan that is left early, names twice; no extension is fetched."""
     sql = """
@@ -189,7 +187,6 @@ def test_queries(shell):
     ]
 
 
-@pytest.mark.long
 def test_a_table_has_a_line_for_each_row(shell):
     sql = 'select timestamp_ms, invalid_value from "odd-ones"'
     lines = shell.ok("query", sql, "--keep-invalid").splitlines()
@@ -202,7 +199,6 @@ def test_a_table_has_a_line_for_each_row(shell):
     ]
 
 
-@pytest.mark.long
 def test_a_query_streams(shell, client, topic):
     """With a limit it ends before it comes to a value that it would fail on."""
     producer = client.producer()
@@ -216,7 +212,6 @@ def test_a_query_streams(shell, client, topic):
     )
 
 
-@pytest.mark.long
 def test_ctrl_c_ends_a_query(shell):
     sql = "from orders limit 0; select sum(hash(id + range)) from orders, range(1000000000000)"
     with shell.start("query", sql) as process:
@@ -228,7 +223,6 @@ def test_ctrl_c_ends_a_query(shell):
             process.kill()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
@@ -248,7 +242,6 @@ def test_what_is_refused_leaves_nothing(shell, arguments, text):
     assert files() == []
 
 
-@pytest.mark.long
 def test_topics_that_differ_in_case_only_are_not_mixed_up(shell, client, topic):
     client.admin().create_topic(topic.upper())
     assert "can not tell" in shell.run("query", f'from "{topic}" a, "{topic.upper()}" b').stderr
@@ -263,7 +256,6 @@ def test_without_the_extras(shell):
     )
 
 
-@pytest.mark.long
 def test_the_commands_of_the_page(shell):
     page = (Path(__file__).parents[2] / "docs" / "developers" / "analytics.md").read_text()
     lines = re.findall(r"^\$ (streamlog .*)", page, re.MULTILINE)

@@ -16,7 +16,8 @@ from streamlog.client import Admin, Consumer, Producer
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENT
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
+
 
 ROOT = Path(__file__).parents[2]
 DESCRIPTORS = 1_024

@@ -24,8 +24,6 @@ from streamlog.tools.local_cluster import LocalCluster, serves
 from tests.support.patience import PATIENT
 from tests.support.processes.forked_commands import run_forked
 
-pytestmark = pytest.mark.long
-
 WAIT_S = 120
 PAIR = TopicPartition("t", 0)
 CONTROLLERS = {1, 2, 3}
@@ -212,6 +210,7 @@ async def done(words: str, *command: str) -> None:
     assert words in ended.stdout
 
 
+@pytest.mark.exhaustive
 async def test_others_take_the_place_of_the_lost(tmp_path: Path) -> None:
     """Of controllers and replicas, by the commands that the documents name: in the end the lost ones
     are forgotten, and the one that went on is not needed any more."""
@@ -251,6 +250,7 @@ async def test_others_take_the_place_of_the_lost(tmp_path: Path) -> None:
         cluster.kill_all()
 
 
+@pytest.mark.exhaustive
 async def test_a_long_log_of_an_old_term_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,8 +16,6 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENT
 
-pytestmark = pytest.mark.long
-
 SMALL, LARGER = "size=200m", "size=400m"
 VALUE = os.urandom(64 * 1024)
 WAIT_S = 60

@@ -19,8 +19,6 @@ from streamlog.client.sync import Admin
 from tests.support.processes.cli_shell import TIMEOUT_S, Shell, dev
 from tests.support.processes.node_processes import until
 
-pytestmark = pytest.mark.long
-
 TOPIC = "numbers"
 
 

@@ -19,12 +19,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import pytest
-
 from streamlog.client import Admin, ClientError, Producer
 from streamlog.tools.local_cluster import LocalCluster
-
-pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[2]
 GROUP, TOPIC, PARTITIONS = "billing", "orders", 12

@@ -26,7 +26,7 @@ NO_INDEX = (
     "ReadTimeout",
 )
 
-pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(refusal()), reason=refusal())]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.skipif(bool(refusal()), reason=refusal())]
 
 
 @pytest.fixture(scope="module")

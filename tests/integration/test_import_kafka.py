@@ -72,6 +72,7 @@ def write_here(user, records):
     user.client.producer().append_batch(user.topic, 0, records)
 
 
+@pytest.mark.quick
 def test_records_and_settings_arrive_as_they_are(user):
     user.create(2, retention_ms=3_600_000, max_message_bytes=4_096)
     sent = [
@@ -280,7 +281,6 @@ def test_refusals(user, kafka_node, monkeypatch):
     user.refused(r"pip install '\.\[all\]'")
 
 
-@pytest.mark.long
 def test_a_closed_cluster_with_the_least_rights(user, tmp_path):
     """It is imported into, and then from, while it loses a leader."""
     closed = LocalCluster(tmp_path, nodes=3, secure=True, kafka=True)

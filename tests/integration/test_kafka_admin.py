@@ -23,6 +23,7 @@ def one(futures):
     return future.result(PATIENCE_S)
 
 
+@pytest.mark.quick
 def test_a_topics_life_with_librdkafka(kafka_node, client):
     name = "by-librdkafka"
     with pytest.raises(KafkaException, match=r"INVALID_CONFIG.*cleanup\.policy = 'compact'"):

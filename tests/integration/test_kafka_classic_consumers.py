@@ -95,6 +95,7 @@ def aiokafka_member(node, name):
     )
 
 
+@pytest.mark.quick
 async def test_two_libraries_share_a_group(kafka_node, name, member):
     async with asyncio.timeout(WAIT_SECONDS), aiokafka_member(kafka_node, name) as a:
         b = member()

@@ -75,6 +75,7 @@ def outcome(producer):
     return results[0]
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("way", ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "PLAIN with a key"])
 def test_passwords_and_api_keys(node, way):
     secret = (node.token_file if "key" in way else node.password_file).read_text().strip()

@@ -60,7 +60,6 @@ async def test_what_is_sent_with_acks_0_just_before_closing_is_stored(kafka_node
             await asyncio.sleep(0.1)
 
 
-@pytest.mark.long
 async def test_a_failover_loses_and_doubles_nothing(tmp_path, monkeypatch):
     """Then the killed node's file is damaged, and repaired from the others."""
     monkeypatch.setenv("STREAMLOG_SCRUB_INTERVAL_MS", "200")

@@ -2,6 +2,7 @@
 
 from uuid import uuid4
 
+import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from streamlog.client.sync import Client
@@ -23,6 +24,7 @@ def polled(consumer):
     return messages
 
 
+@pytest.mark.quick
 def test_members_and_a_native_worker_do_each_message_once(kafka_node):
     name, sent = uuid4().hex, [b"%d" % n for n in range(3_000)]
     with Client(kafka_node.bootstrap) as client:

@@ -26,8 +26,6 @@ from jepsen_like.linearizability.search import GoMissing, Verdict, build, search
 from streamlog.client import Admin, Consumer, TopicPartition
 from streamlog.tools.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.long
-
 TOPIC = "log"
 SEARCH_S = 300.0
 WORK_S_MAX = 600.0

@@ -48,6 +48,7 @@ def test_an_array_is_resumed_at_an_object(shell, bootstrap, topic):
     assert values == [{"sensor": "s1", "value": 1}, {"sensor": "s3", "value": 3}]
 
 
+@pytest.mark.quick
 def test_the_catalog_has_every_topic(shell, bootstrap):
     """A topic that is not JSON is listed too, and a query that scans it still fails."""
     with Client(bootstrap) as client:

@@ -15,8 +15,6 @@ from benchmarks.connections import measure
 from streamlog.client import Admin, CallPolicy, ConnectionLost, Producer
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
-pytestmark = pytest.mark.long
-
 LIMIT = 20
 IMPATIENT = CallPolicy(total_timeout_ms=500)
 

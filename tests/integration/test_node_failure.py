@@ -22,8 +22,6 @@ from streamlog.node.process.life_cycle import NodeEnded, serve
 from streamlog.tools.local_cluster import free_ports, serves
 from streamlog.v1 import admin_service_pb2 as admin
 
-pytestmark = pytest.mark.long
-
 WAIT_MS = 60_000
 """For whatever comes at once on a machine that is not busy."""
 

@@ -20,8 +20,6 @@ from tests.support.processes.node_processes import (
     until,
 )
 
-pytestmark = pytest.mark.long
-
 
 def leaders(node: NodeProcess) -> list[int]:
     """Leader of each partition of the first topic, as the node knows it; 0 when unknown."""

@@ -14,8 +14,6 @@ from streamlog.client.sync import Producer
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
-pytestmark = pytest.mark.long
-
 TOPIC, YOUNGER = "rides", "younger"
 
 
@@ -106,6 +104,7 @@ def test_the_next_node_may_die_when_the_operator_is_told_so(cluster: Cluster) ->
     assert cluster.all_is_there()
 
 
+@pytest.mark.exhaustive
 def test_a_node_that_hears_of_it_late_begins_anew(cluster: Cluster) -> None:
     """The others do not answer while it starts. They tell it before anything else when they do, and
     its process starts once more by itself."""

@@ -37,6 +37,7 @@ def fill(bootstrap: str, topic: str, count: int) -> None:
         assert producer.send_many(topic, (b"%d" % number for number in range(count))) == count
 
 
+@pytest.mark.quick
 def test_write_and_read(bootstrap: str, topic: str) -> None:
     """Every way of sending, in order; leaving a loop and coming back passes nothing over."""
     told: list[int] = []

@@ -32,8 +32,6 @@ from streamlog.tools.local_cluster import free_ports
 from streamlog.v1 import admin_service_pb2 as admin
 from tests.support.processes.node_processes import WAIT_SECONDS, NodeProcess, until
 
-pytestmark = pytest.mark.long
-
 TOPIC, PARTITIONS = "orders", 6
 ELECTION_MS = 20_000
 """Long, so that a partition that waits for one is told from one that was handed over, also where

@@ -21,8 +21,6 @@ from streamlog.client import Admin, ClientError, Consumer, Producer, TopicPartit
 from tests.support.processes.cli_shell import Shell, until_connected
 from tests.support.processes.node_processes import NodeProcess, free_addresses
 
-pytestmark = pytest.mark.long
-
 TOPIC, PARTITIONS = "rides", 4
 PAUSE_S = 0.02
 WAIT_S = 60
@@ -371,6 +369,7 @@ async def test_a_dead_node_is_replaced_and_the_others_are_restarted(tmp_path: Pa
         cluster.kill()
 
 
+@pytest.mark.exhaustive
 async def test_a_copy_takes_its_time(tmp_path: Path) -> None:
     """No faster than move.bytes.per.second, although the machine could; the way is told, who does not
     wait for it learns how to watch, and Ctrl-C stops the waiting only."""

@@ -22,8 +22,6 @@ from streamlog.v1.record_service_pb2 import (
 )
 from tests.support.processes.plain_client import Stub
 
-pytestmark = pytest.mark.long
-
 TIMEOUT_S = 60
 
 

@@ -26,7 +26,6 @@ IN_CI = [
 ways, one each; none of queues."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "bug",
     [

@@ -41,7 +41,6 @@ def cluster(tmp_path):
         made.kill_all()
 
 
-@pytest.mark.long
 def test_clients_read_from_followers_in_their_rack_and_outlive_them(cluster):
     with Admin(cluster.bootstrap, policy=PATIENT) as admin:
         for topic in ("native", "kafka"):

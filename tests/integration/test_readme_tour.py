@@ -117,8 +117,15 @@ class Tour:
         return done.returncode, done.stdout
 
 
-@pytest.mark.parametrize("option", ["", pytest.param("--secure", marks=pytest.mark.long)])
-@pytest.mark.parametrize("page", EXPECTED)
+@pytest.mark.parametrize(
+    ("page", "option"),
+    [
+        pytest.param("README.md", "", marks=pytest.mark.quick),
+        ("README.md", "--secure"),
+        ("docs/tutorials/tour.md", ""),
+        pytest.param("docs/tutorials/tour.md", "--secure", marks=pytest.mark.exhaustive),
+    ],
+)
 def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None:
     """Does and prints what the page says. Only programs need the line that `--secure` prints."""
     export, printed = "", iter(EXPECTED[page])

@@ -16,8 +16,6 @@ from streamlog.client import Admin, Consumer, Producer, TopicPartition
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.processes.cli_shell import Shell
 
-pytestmark = pytest.mark.long
-
 WAIT_S = 120
 RECORDS = 3_000
 PAIR = TopicPartition("t", 0)

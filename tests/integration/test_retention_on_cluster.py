@@ -21,8 +21,6 @@ from streamlog.client import (
 )
 from streamlog.tools.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.long
-
 VALUE = bytes(range(256)) * 4
 WAIT_S = 60
 FAR_FUTURE_MS = 2**52

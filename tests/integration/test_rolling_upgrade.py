@@ -14,8 +14,6 @@ from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, nodes, until
 
-pytestmark = pytest.mark.long
-
 NOW, NEXT = cluster_version.NEWEST, cluster_version.NEWEST + 1
 
 

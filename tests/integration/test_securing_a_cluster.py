@@ -156,7 +156,7 @@ def producing(
     assert len(acknowledged) > before + 10
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_an_open_cluster_is_closed_without_losing_a_record(operator: Operator) -> None:
     """Under a live producer, which also sees certificates and CAs replaced."""
     bind, secure = (",".join(each) for each in operator.ports.values())

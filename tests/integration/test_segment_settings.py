@@ -12,8 +12,6 @@ import pytest
 from streamlog.client import Admin, Producer
 from streamlog.tools.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.long
-
 VALUE = bytes(range(256)) * 4
 WAIT_S = 60
 

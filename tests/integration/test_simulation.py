@@ -15,14 +15,15 @@ from jepsen_like.sim.runs.runner import Summary, digest_elsewhere, failure_of
 from jepsen_like.sim.runs.struck import add_struck, never_struck, struck_shown
 from jepsen_like.sim.simulation import Outcome, simulate
 
-pytestmark = [pytest.mark.long, pytest.mark.flaky(reruns=0)]
+pytestmark = pytest.mark.flaky(reruns=0)
 """A seed decides everything: one that fails once must not pass for one that does not."""
 
 SEEDS = 300
 CHUNK = 10
 IN_CI = (0, 10, 20, 30, 40, 70, 80, 100)
 """First seeds of chunks: with 15 closed clusters, 20 of Kafka, and those that catch planted bugs."""
-QUEUES_IN_CI = (0, 3, 75)
+QUEUES_IN_CI = (*range(8), 75, 76)
+"""The last two are secured clusters."""
 SHRINK_S = 30.0
 
 

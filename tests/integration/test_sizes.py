@@ -18,8 +18,6 @@ from streamlog.v1.log_service_pb2 import OffsetSpec
 from streamlog.v1.record_service_pb2 import PublishRecord, PublishRequest, SubscribeRequest
 from tests.support.processes.plain_client import Stub
 
-pytestmark = pytest.mark.long
-
 PATIENCE_S: Final = 60
 MIB: Final = 1 << 20
 RAISED_BYTES: Final = 65 * MIB

@@ -117,6 +117,7 @@ def make(sqs):
     return made
 
 
+@pytest.mark.quick
 def test_a_message_is_received_at_one_gateway_and_settled_at_another(make):
     queue, elsewhere = make(), make()
     sent = queue.send("a", MessageAttributes=COLOR)
@@ -146,6 +147,7 @@ def test_a_message_is_hidden_for_twelve_hours_in_all(make):
     queue.change_message_visibility(**handle, VisibilityTimeout=43_000)
 
 
+@pytest.mark.quick
 def test_native_clients_share_the_queue(make, native):
     queue = make()
     queue.send("from SQS", MessageAttributes=COLOR)
@@ -459,6 +461,7 @@ def subscribe(sns, topic, queue, **attributes):
     return sns.subscribe(**given)["SubscriptionArn"]
 
 
+@pytest.mark.quick
 def test_a_topic_fans_out_by_filters_as_soon_as_any_gateway_has_subscribed(make, sns):
     topic = sns[0].create_topic(Name=uuid4().hex * 8)["TopicArn"]
     assert {"TopicArn": topic} in sns[1].list_topics()["Topics"]

@@ -2,12 +2,8 @@
 
 from pathlib import Path
 
-import pytest
-
 from jepsen_like.checkers.evidence import Evidence
 from jepsen_like.storm.storm import FAULTS, ROTATION, Storm
-
-pytestmark = pytest.mark.long
 
 
 async def test_revocations_hold_through_kills_and_a_ca_rotation(tmp_path: Path) -> None:

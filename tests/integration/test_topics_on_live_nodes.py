@@ -12,7 +12,7 @@ from streamlog.tools.local_cluster import LocalCluster
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import until
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 async def test_new_partitions_go_to_live_nodes(

@@ -74,7 +74,7 @@ def test_every_command_and_program(page, tmp_path):
         tour.stop()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_installation(tmp_path):
     """Type the page's commands into one shell, in a copy of the clone. It needs a package index."""
     clone = tmp_path / "streamlog"

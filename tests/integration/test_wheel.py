@@ -24,8 +24,6 @@ from streamlog.client import compiled
 from streamlog.tools.local_cluster import free_ports
 from tests.support.processes.node_processes import nodes
 
-pytestmark = pytest.mark.long
-
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 VERSIONS = re.findall(r"Python :: (3\.\d+)", " ".join(PROJECT["classifiers"]))
@@ -379,6 +377,7 @@ assert {{consumer_groups.OWNER, queue.OWNER, replication.OWNER}} == {{"user"}}
     work(server, tmp_path, program, PYTHONPATH=".")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_client_of_the_wheel_talks_to_a_node_of_the_checkout(
     tmp_path: Path, version: str

@@ -14,8 +14,8 @@ from jepsen_like.queues.checks import Event, violations
 from jepsen_like.queues.load import CHANGES, QUEUE, QueueLoad
 from streamlog.client import Client
 from streamlog.tools.local_cluster import LocalCluster
+from tests.support.tiers import tiered
 
-MESSAGES = 100_000
 PROCESSES, WORKERS_EACH = 5, 10
 KILLS = 3
 
@@ -58,11 +58,11 @@ def workers(cluster):
     assert all([workers.kill() for _ in list(workers.running)])  # noqa: C419 - each is killed
 
 
-async def strike(cluster, workers, load):
+async def strike(cluster, workers, load, messages):
     """By progress, so that a machine of any speed is struck at work."""
     admin = load.client.admin()
     for number in range(1, KILLS + 1):
-        due = number * MESSAGES / (KILLS + 1)
+        due = number * messages / (KILLS + 1)
         while (told := await admin.describe_queue(QUEUE)).totals.acknowledged < due:
             await asyncio.sleep(0.2)
         node = told.coordinator if number % 2 else told.coordinator % 3 + 1
@@ -72,7 +72,8 @@ async def strike(cluster, workers, load):
         await asyncio.gather(load.alter(CHANGES), cluster.restart(node))
 
 
-async def test_no_message_is_lost_doubled_or_early(cluster, workers, capsys):
+@pytest.mark.parametrize("messages", tiered([20_000, 100_000], ci=1))
+async def test_no_message_is_lost_doubled_or_early(cluster, workers, capsys, messages):
     sent: list[Event] = []
     async with asyncio.timeout(600), Client(cluster.bootstrap) as client:
         load = QueueLoad(client, sent.append, random.Random(), trouble=0)
@@ -80,13 +81,13 @@ async def test_no_message_is_lost_doubled_or_early(cluster, workers, capsys):
         for _ in range(PROCESSES):
             workers.start()
         began_s = time.monotonic()
-        sending = load.send(MESSAGES, keys=20_000, burst=1_000, pause_s=0.1)
-        await asyncio.gather(sending, strike(cluster, workers, load))
+        sending = load.send(messages, keys=20_000, burst=1_000, pause_s=0.1)
+        await asyncio.gather(sending, strike(cluster, workers, load, messages))
         remains = await load.drain()
     events = sent + workers.events()
     got_s = [each.at_s for each in events if each.what == "got"]
     assert not list(violations(events, remains))[:10]
-    assert len(remains.records) >= len(sent) > 0.9 * MESSAGES
+    assert len(remains.records) >= len(sent) > 0.9 * messages
     with capsys.disabled():
         print(
             f"\n{len(remains.records):,} messages, {len(got_s):,} deliveries,"

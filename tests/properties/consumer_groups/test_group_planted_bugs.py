@@ -37,6 +37,8 @@ from consumer_groups.v1 import coordinator_mapping
 from consumer_groups.v1.coordinator_pb2 import GroupSnapshot
 from tests.properties.consumer_groups.test_group_coordinator_model import GroupLives
 
+pytestmark = pytest.mark.long
+
 EXAMPLES_MAX = 400
 HUNT = settings(
     max_examples=EXAMPLES_MAX,

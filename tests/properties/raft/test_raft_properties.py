@@ -19,12 +19,13 @@ from replication.raft.quorum import majority_end
 from replication.raft.replica import RaftReplica
 from replication.types import Membership, Offset, WriteSequence
 from tests.properties.raft.raft_fuzz import Life, PropertyViolated
+from tests.support.tiers import tiered
 
 SEEDS = range(60)
 STEPS = 3000
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", tiered(SEEDS, quick=5))
 def test_the_properties_hold_in_every_step_and_the_group_serves_after_healing(seed: int) -> None:
     """One leader a term, one vote a term, log matching, leader completeness, one history of
     committed entries on a majority of disks, reads that miss nothing, and liveness at the end."""

@@ -43,6 +43,7 @@ from consumer_groups.types import (
 from streamlog.client.groups.member import Change, Hold, Member
 from streamlog.groups.codec import to_assignment
 from streamlog.v1 import group_service_pb2 as pb
+from tests.support.tiers import tiered
 
 GROUP: Final = GroupName("g")
 SESSION_MS: Final = 6_000
@@ -344,7 +345,7 @@ def _partition(number: int) -> TopicPartition:
     return TopicPartition(TOPIC, PartitionNumber(number))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", tiered(range(SEEDS), quick=5))
 def test_a_walk(seed: int) -> None:
     """Whatever happens in whatever order: see the assertions along the way."""
     world = MembersAndCoordinator(seed)

@@ -21,6 +21,8 @@ from jepsen_like.linearizability.search import (
     search,
 )
 
+pytestmark = pytest.mark.long
+
 TIMEOUT_S = 30.0
 
 

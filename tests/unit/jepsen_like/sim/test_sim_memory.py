@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import gc
 
+import pytest
+
 from jepsen_like.sim.simulation import simulate
+
+pytestmark = pytest.mark.long
 
 
 def test_a_simulation_leaves_no_garbage() -> None:

@@ -22,6 +22,8 @@ from streamlog.model.settings.node import NodeConfig
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.openssl_certificates import KEYS, certify
 
+pytestmark = pytest.mark.long
+
 SUPPORTED = r"RSA \(2,048 bits or more\), ECDSA P-256 and ECDSA P-384"
 PSS = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:"
 P256 = "ECDSA P-256"

@@ -303,6 +303,7 @@ async def test_a_port_that_another_node_has_by_now() -> None:
         assert await node.works()
 
 
+@pytest.mark.long
 async def test_a_node_that_moved_is_found_under_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the next call: no address is kept."""
     if isinstance(asyncio.get_running_loop(), uvloop.Loop):

@@ -16,6 +16,8 @@ import pytest
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
 
+pytestmark = pytest.mark.long
+
 COMMAND = f"{sys.executable} -m streamlog.cli.main"
 
 

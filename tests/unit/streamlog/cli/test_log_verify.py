@@ -34,6 +34,7 @@ from streamlog.storage.journal.frame import (
 )
 from tests.support.simulated.data_directories import export, lived_node, name_node
 from tests.support.simulated.store_harness import LATENCY, ModelGroup, StoreLife, run
+from tests.support.tiers import tiered
 
 Damage = Callable[[Path], object]
 DAMAGED, REBUILT, NORMAL, FOREIGN = (
@@ -618,7 +619,7 @@ async def lived(seed: int) -> SimDisk:
     return disk
 
 
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", tiered(range(24), quick=2))
 def test_no_crash_is_taken_for_damage(
     seed: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -14,6 +14,8 @@ from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.simulation import simulate
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def contention() -> Contention:

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from jepsen_like.sim.options import GROUP_FAULTS, SimOptions, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.runs.runner import digest_elsewhere
 from jepsen_like.sim.simulation import Outcome, simulate
+
+pytestmark = pytest.mark.long
 
 SEEDS_MAX = 10
 """Until all that a test wants to see was seen."""

@@ -55,7 +55,7 @@ class Drain:
     ) -> None:
         self._settings, self._view, self._host, self._executor = settings, view, host, executor
         self._rounds = 0
-        self._even: Mapping[int, Topic] | None = None
+        self._balanced_topics: Mapping[int, Topic] | None = None
         """The `topics` mapping in which the last check found no preferred leader to change."""
 
     async def round(self) -> None:
@@ -84,16 +84,16 @@ class Drain:
         if self._settings.now.balance_replicas:
             moves = Relocation(state).balance(BALANCE_MOVES_MAX)
             return ReassignPartitions(assignments(state, moves)) if moves else None
-        moves = self._leaders_to_even(state) if self._settings.now.balance_leaders else []
+        moves = self._plan_leader_moves(state) if self._settings.now.balance_leaders else []
         return ReassignPartitions(assignments(state, moves), order_only=True) if moves else None
 
-    def _leaders_to_even(self, state: MetadataState) -> list[Move]:
+    def _plan_leader_moves(self, state: MetadataState) -> list[Move]:
         """Plan changes of preferred leaders, unless a node is draining or in maintenance."""
         in_service = all(node.condition is NodeCondition.ACTIVE for node in state.nodes.values())
-        if not in_service or self._even is state.topics:
+        if not in_service or self._balanced_topics is state.topics:
             return []
         moves = Relocation(state).even_leaders(BALANCE_MOVES_MAX)
-        self._even = None if moves else state.topics
+        self._balanced_topics = None if moves else state.topics
         return moves
 
     @staticmethod

@@ -81,7 +81,7 @@ class Forwarding:
                 last = error.message
                 if error.reason in _UNKNOWN:
                     unknown = True
-                elif error.reason not in _TRY_AGAIN and not self._is_stray(error):
+                elif error.reason not in _TRY_AGAIN and not self._is_from_other_cluster(error):
                     raise
             except CallFailed as failed:
                 last, unknown = str(failed), True
@@ -118,7 +118,7 @@ class Forwarding:
                 Reason.METADATA_OUTCOME_UNKNOWN, f"{address} sent no ExecuteResponse"
             ) from error
 
-    def _is_stray(self, error: StreamlogError) -> bool:
+    def _is_from_other_cluster(self, error: StreamlogError) -> bool:
         """Return whether the refusal may come from a controller that now forms another cluster.
 
         Such a refusal says nothing about this node's cluster.

@@ -41,7 +41,7 @@ SETTLE_TIMEOUT_MS: Final = 5_000
 _log = logging.getLogger(__name__)
 
 
-def wanted_members(state: MetadataState) -> Membership:
+def desired_members(state: MetadataState) -> Membership:
     """Return the desired members of group 0."""
     initial_members = {
         replica.node_id: replica for replica in state.bootstrap_record.membership.voters
@@ -69,7 +69,7 @@ async def change_metadata_members(
     """Step group 0 towards its desired members whenever this node leads it, until cancelled."""
     ends = RecentEnds()
     while True:
-        target = None if view.state is None else wanted_members(view.state)
+        target = None if view.state is None else desired_members(view.state)
         reached = group.membership == target and group.membership_committed
         if target is None or reached or not group.established:
             ends = RecentEnds()
@@ -117,7 +117,7 @@ class PartitionMoves:
         steps = []
         for partition, group in led:
             may_begin = False
-            if _copies(partition, group) and _reachable(partition, live):
+            if _needs_copy(partition, group) and _reachable(partition, live):
                 copying += 1
                 may_begin = copying <= COPIES_MAX
             steps.append(partial(self._step, partition, group, live, may_begin=may_begin))
@@ -153,7 +153,7 @@ class PartitionMoves:
             _log.info("moves_settled", extra={"groups": len(groups)})
 
 
-def _copies(partition: Partition, group: ReplicatedGroup) -> bool:
+def _needs_copy(partition: Partition, group: ReplicatedGroup) -> bool:
     """Return whether a desired replica is not a voter yet, and so needs a copy of the log."""
     return any(not group.membership.is_voter(each.replica_id) for each in partition.replicas)
 

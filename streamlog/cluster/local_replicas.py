@@ -193,9 +193,9 @@ class LocalReplicas:
             self._gone.clear()
         creations, removals, replacements = self._due(state, touched)
         for group_id, lost in list(self._lost.items()):
-            if not self._is_wanted(state, lost):
+            if not self._is_still_lost(state, lost):
                 del self._lost[group_id]
-        waiting = await self._judge(replacements, creations, removals)
+        waiting = await self._schedule_replacements(replacements, creations, removals)
         if not creations and not removals:
             if self._local.state.creations_forgotten:
                 await self._save(end, ())
@@ -205,7 +205,7 @@ class LocalReplicas:
             await self._save(end, creations)
         failures = await self._carry_out([partial(self._remove, *each) for each in removals])
         if removals:
-            self._tell_changed()
+            self._notify_changed()
         followed = [each for each in creations if not self._shall_lead(each)]
         led = [each for each in creations if self._shall_lead(each)]
         round_ms = CREATION_MS * len(creations)
@@ -213,7 +213,7 @@ class LocalReplicas:
         if any(len(each.replicas) > 1 for each in led if each.version == 0):
             await asyncio.sleep(LEAD_PAUSE_MS / 1_000)
         failures += await self._carry_out([partial(self._create, each) for each in led])
-        self._tell_changed()
+        self._notify_changed()
         if failures:
             _log.error(
                 "replicas_not_changed",
@@ -229,7 +229,7 @@ class LocalReplicas:
         await self._save(end, ())
         return not waiting
 
-    async def _judge(
+    async def _schedule_replacements(
         self,
         replacements: Sequence[Partition],
         creations: list[Partition],
@@ -270,7 +270,7 @@ class LocalReplicas:
             creations_forgotten=False,
         )
 
-    def _tell_changed(self) -> None:
+    def _notify_changed(self) -> None:
         for listener in self._listeners:
             listener()
 
@@ -326,7 +326,7 @@ class LocalReplicas:
                     continue
                 if topic is None:
                     self._waiting.pop(group_id, None)
-                if self._was_given_up(state, topic, group_id):
+                if self._is_obsolete(state, topic, group_id):
                     removals.append((topic_id, group_id))
                 else:
                     self._report_unknown(group_id)
@@ -365,7 +365,7 @@ class LocalReplicas:
         ]
         return max(here, key=lambda each: each.replica_id, default=None)
 
-    def _was_given_up(self, state: MetadataState, topic: Topic | None, group_id: GroupId) -> bool:
+    def _is_obsolete(self, state: MetadataState, topic: Topic | None, group_id: GroupId) -> bool:
         """Return whether a committed record shows that the local replica is no longer needed.
 
         Absence from the metadata is not enough, because a replica can exist before its record is
@@ -379,7 +379,7 @@ class LocalReplicas:
         partition = topic.partitions[hosted.creation.partition]
         return partition.group_id == group_id and _hosted_id(hosted) < partition.next_replica_id
 
-    def _is_wanted(self, state: MetadataState, lost: Partition) -> bool:
+    def _is_still_lost(self, state: MetadataState, lost: Partition) -> bool:
         """Return whether the lost replica is still here, or is still the desired one here."""
         if lost.group_id in self._host.groups:
             return lost.group_id in self._gone or self._host.groups[lost.group_id].log.lost

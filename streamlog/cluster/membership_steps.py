@@ -91,10 +91,10 @@ def next_step(
         return Wait()
     if present == target:
         return Done()
-    wanted = (*target.voters, *target.learners)
-    missing = [replica for replica in wanted if present.find(replica.replica_id) is None]
+    desired = (*target.voters, *target.learners)
+    missing = [replica for replica in desired if present.find(replica.replica_id) is None]
     if missing:
-        stay = [learner for learner in present.learners if learner in wanted]
+        stay = [learner for learner in present.learners if learner in desired]
         learners = tuple(sorted((*stay, *missing)))
         return Change(Membership(present.voters, (), learners, target.version))
     newcomers = [voter for voter in target.voters if not present.is_voter(voter.replica_id)]

@@ -73,7 +73,7 @@ class MetadataReplica:
                 " start the node with an empty data directory and a node id that was never used",
             )
         if group.log.lost if group is not None else local.creations_forgotten:
-            group = await self._renewed(group, bootstrap_record)
+            group = await self._resolve_loss(group, bootstrap_record)
             local = self._local.state
         if group is None:
             assert local.metadata_replica_id is not None
@@ -101,7 +101,7 @@ class MetadataReplica:
         is_first = membership.voters[0].replica_id == replica_id
         return await self._host.create(creation, campaign=is_first)
 
-    async def _renewed(
+    async def _resolve_loss(
         self, group: ReplicatedGroup | None, bootstrap_record: BootstrapRecord
     ) -> ReplicatedGroup | None:
         """Wait, without a timeout, until the lost replica is recovered or has a replacement.

@@ -88,7 +88,7 @@ class Scrubber:
             try:
                 frames = await log.read_file(at, end, READ_BYTES)
             except (LogCorrupt, OffsetOutOfRange):
-                following = self._where_to_go_on(group, at)
+                following = self._resume_offset(group, at)
                 if following is None:
                     raise
                 at = following
@@ -97,7 +97,7 @@ class Scrubber:
                 return
             for _, header in iterate_frames(frames):
                 at = Offset(header.end_offset)
-            await self._read(len(frames), began_ms)
+            await self._throttle(len(frames), began_ms)
 
     async def _scrub_snapshot(self, log: ReplicaLog) -> None:
         began_ms = self._clock.monotonic_ms()
@@ -106,16 +106,16 @@ class Scrubber:
         except LogCorrupt:
             return
         if loaded is not None:
-            await self._read(len(loaded[1]), began_ms)
+            await self._throttle(len(loaded[1]), began_ms)
 
-    async def _read(self, size_bytes: int, began_ms: float) -> None:
+    async def _throttle(self, size_bytes: int, began_ms: float) -> None:
         """Count a read that began at `began_ms`, and sleep long enough to keep to the rate."""
         self.scrubbed_bytes += size_bytes
         spent_ms = self._clock.monotonic_ms() - began_ms
         due_ms = 1_000 * size_bytes / self._bytes_per_second()
         await asyncio.sleep(max(0.0, due_ms - spent_ms) / 1_000)
 
-    def _where_to_go_on(self, group: ReplicatedGroup, at: Offset) -> Offset | None:
+    def _resume_offset(self, group: ReplicatedGroup, at: Offset) -> Offset | None:
         """Return the offset at which to resume after a failed read, or None if it is unknown.
 
         That is the log's start if it has moved past `at`, or else the end of the damaged segment.

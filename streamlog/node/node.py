@@ -55,7 +55,7 @@ from streamlog.node.parts import NodeParts
 from streamlog.node.readiness import Phase
 from streamlog.node.reflection import Reflection
 from streamlog.node.settings import replication_settings, store_settings
-from streamlog.storage.disk_space import DiskSpace, PatientDisk
+from streamlog.storage.disk_space import DiskSpace, SpaceRetryingDisk
 from streamlog.storage.identity import PATH as IDENTITY_PATH
 from streamlog.storage.identity import (
     IdentityRefused,
@@ -112,7 +112,7 @@ class Node:
             on_full=partial(self.problems.found, Problem.DISK_FULL),
             on_room=partial(self.problems.over, Problem.DISK_FULL),
         )
-        self._disk = PatientDisk(ports.disk, self._space)
+        self._disk = SpaceRetryingDisk(ports.disk, self._space)
         disk = MeasuredDisk(self._disk, ports.clock, self.counters.disk)
         self._ports = ports = replace(ports, disk=disk)
         self._replication_settings = replication_settings(config)
@@ -160,7 +160,7 @@ class Node:
     async def stop(self) -> None:
         """Serve no more, and leave the data directory as a clean stop leaves it."""
         self._health.set_serving(False)
-        self._disk.wait_no_more()
+        self._disk.stop_waiting()
         served, self._phase = self._phase is Phase.SERVING, Phase.STOPPING
         if self._parts is not None and served and self._failure is None:
             await self._parts.cluster.leadership.leave(self.settings.now.shutdown_handover_ms)

@@ -31,17 +31,17 @@ from replication.ports import Disk, File
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 """The errors for a full disk and for an exhausted disk quota."""
 PATH: Final = "reserve"
-GIVEN_BYTES_MIN: Final = 1 << 20
+RELEASE_BYTES_MIN: Final = 1 << 20
 """The least that is released from the reserve at a time. Other programs may take what is released.
 """
-LEFT_TO_OTHERS: Final = 8
+HEADROOM_DIVISOR: Final = 8
 """While the reserve is refilled, its size divided by this number is left free on the disk."""
-ESSENTIAL_PART: Final = 4
+ESSENTIAL_DIVISOR: Final = 4
 """The reserve's size divided by this number is kept for work that was already accepted, and for
 restarts. Each restart may need a journal file.
 """
-LOOK_EVERY_S: Final = 1.0
-LOOK_AGAIN_BYTES: Final = 8 << 20
+POLL_INTERVAL_S: Final = 1.0
+POLL_AFTER_BYTES: Final = 8 << 20
 """After this many appended bytes, the free space is polled ahead of schedule."""
 PAUSE_S: Final = 0.5
 """The delay between retries of an operation that waits for space."""
@@ -81,8 +81,8 @@ class DiskSpace:
 
     async def start(self, on_failed: Callable[[OSError], None]) -> None:
         """Fill the reserve and start polling the free space. Raises OSError."""
-        await self._look()
-        self._watch = start_background(self._look_on(on_failed), "free space of the disk")
+        await self._poll()
+        self._watch = start_background(self._poll_loop(on_failed), "free space of the disk")
 
     async def stop(self) -> None:
         """Stop polling. The reserve file stays on the disk."""
@@ -118,7 +118,7 @@ class DiskSpace:
 
         An `essential` append goes to a log that must keep working, and may use most of the reserve.
         """
-        kept = self._reserve_bytes // ESSENTIAL_PART if essential else self._reserve_bytes
+        kept = self._reserve_bytes // ESSENTIAL_DIVISOR if essential else self._reserve_bytes
         free = self.free_bytes
         if free - size_bytes < kept:
             raise DiskFull(size_bytes, max(0, free - kept))
@@ -126,10 +126,10 @@ class DiskSpace:
     def appended(self, size_bytes: int) -> None:
         """Count bytes that will be written to segments."""
         self._appended_bytes += size_bytes
-        if self._appended_bytes >= LOOK_AGAIN_BYTES:
+        if self._appended_bytes >= POLL_AFTER_BYTES:
             self._much_appended.set()
 
-    async def give_up(self, size_bytes: int) -> bool:
+    async def release_reserve(self, size_bytes: int) -> bool:
         """Release part of the reserve for an operation that found no space.
 
         Return False if the reserve is exhausted.
@@ -137,27 +137,27 @@ class DiskSpace:
         async with self._changing:
             file = await self._opened()
             if file is None or not self._held_bytes:
-                self._tell_full()
+                self._report_full()
                 return False
-            left = max(0, self._held_bytes - max(size_bytes, GIVEN_BYTES_MIN))
+            left = max(0, self._held_bytes - max(size_bytes, RELEASE_BYTES_MIN))
             await file.truncate(left)
             self._held_bytes = left
             self._free_bytes = left  # Only the reserve is left.
-        self._tell_full()
+        self._report_full()
         return True
 
-    async def _look_on(self, on_failed: Callable[[OSError], None]) -> None:
+    async def _poll_loop(self, on_failed: Callable[[OSError], None]) -> None:
         try:
             while True:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_EVERY_S):
+                    async with asyncio.timeout(POLL_INTERVAL_S):
                         await self._much_appended.wait()
                 self._much_appended.clear()
-                await self._look()
+                await self._poll()
         except OSError as error:
             on_failed(error)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         before = self._appended_bytes
         async with self._changing:
             free = await self._disk.free_bytes()
@@ -168,10 +168,10 @@ class DiskSpace:
         self._appended_bytes = self._appended_bytes - before + before // 2
         # Leaving the full state takes extra space (hysteresis), so that the state does not flap.
         enough = self._reserve_bytes + (
-            self._reserve_bytes // LEFT_TO_OTHERS if self._is_full else 0
+            self._reserve_bytes // HEADROOM_DIVISOR if self._is_full else 0
         )
         if self._free_bytes < enough:
-            self._tell_full()
+            self._report_full()
         else:
             self._is_full = False
             self._on_room()
@@ -182,7 +182,7 @@ class DiskSpace:
         if file is None:
             return 0
         before = self._held_bytes
-        room = free_bytes - self._reserve_bytes // LEFT_TO_OTHERS
+        room = free_bytes - self._reserve_bytes // HEADROOM_DIVISOR
         after = min(self._reserve_bytes, before + max(0, room))
         if after != before:
             try:
@@ -215,7 +215,7 @@ class DiskSpace:
             await self._file.truncate(self._held_bytes)
         return self._file
 
-    def _tell_full(self) -> None:
+    def _report_full(self) -> None:
         self._is_full = True
         self._on_full(
             f"the disk is full: {self.free_bytes >> 20} MiB are left, and disk.reserve.bytes"
@@ -224,7 +224,7 @@ class DiskSpace:
         )
 
 
-class PatientDisk:
+class SpaceRetryingDisk:
     """A `replication.ports.Disk` wrapper that retries operations which fail for lack of space.
 
     It releases part of the reserve for them, or waits until space is available.
@@ -238,7 +238,7 @@ class PatientDisk:
         self.sync_directory = disk.sync_directory
         self.lock = disk.lock
 
-    def wait_no_more(self) -> None:
+    def stop_waiting(self) -> None:
         """Make operations fail instead of waiting for space.
 
         This is for shutdown. The node repeats the work after its next start.
@@ -250,7 +250,7 @@ class PatientDisk:
     ) -> File:
         opening = partial(self._disk.open, path, create=create, writable=writable, journal=journal)
         file = await self.with_room(opening, waits=not journal)
-        return _PatientFile(file, self, waits=not journal) if writable else file
+        return _SpaceRetryingFile(file, self, waits=not journal) if writable else file
 
     async def make_directory(self, path: str) -> None:
         await self.with_room(partial(self._disk.make_directory, path))
@@ -284,21 +284,21 @@ class PatientDisk:
             except OSError as error:
                 if error.errno not in NO_SPACE:
                     raise
-                if await self._space.give_up(size_bytes):
+                if await self._space.release_reserve(size_bytes):
                     continue
                 if not (waits and self._waits):
                     raise
                 await asyncio.sleep(PAUSE_S)
 
 
-class _PatientFile:
+class _SpaceRetryingFile:
     """A `replication.ports.File` wrapper that retries the calls which allocate space.
 
     Retries cannot reorder writes, because no caller writes to a file before its previous write has
     finished.
     """
 
-    def __init__(self, file: File, disk: PatientDisk, *, waits: bool) -> None:
+    def __init__(self, file: File, disk: SpaceRetryingDisk, *, waits: bool) -> None:
         self._file, self._disk, self._waits = file, disk, waits
         self.path = file.path
         self.read_nowait: Callable[[int, int], bytes | None] = file.read_nowait

@@ -193,7 +193,7 @@ class NodeStore:
     async def delete(self, group_id: GroupId) -> None:
         if self._failure is not None:
             raise self._failure
-        await self._to_its_end(self._delete(group_id), f"deletion of group {group_id}")
+        await self._run_shielded(self._delete(group_id), f"deletion of group {group_id}")
 
     async def _delete(self, group_id: GroupId) -> None:
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -271,7 +271,7 @@ class NodeStore:
 
     async def checkpoint_now(self) -> None:
         """Take a checkpoint, which is durable on return. Raises StorageFailed."""
-        await self._to_its_end(self._checkpointer.take(), "checkpoint")
+        await self._run_shielded(self._checkpointer.take(), "checkpoint")
 
     def request_checkpoint(self) -> None:
         """Take a checkpoint soon."""
@@ -470,7 +470,7 @@ class NodeStore:
         if completed and self._listener is not None and self._failure is None:
             self._listener.writes_completed(list(completed.items()))
 
-    async def _to_its_end(self, work: Coroutine[None, None, None], name: str) -> None:
+    async def _run_shielded(self, work: Coroutine[None, None, None], name: str) -> None:
         """Run `work` to completion, even if the caller is cancelled."""
         await asyncio.shield(self.spawn(work, name))
 

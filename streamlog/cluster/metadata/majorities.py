@@ -23,7 +23,7 @@ def keeps_majority(members: Collection[NodeId], away: Collection[NodeId]) -> boo
     return is_majority(sum(each not in away for each in members), len(members))
 
 
-def goes_on_without(partition: Partition, away: Collection[NodeId]) -> bool:
+def stays_available_without(partition: Partition, away: Collection[NodeId]) -> bool:
     """Return whether every voter set that may be in force keeps a majority without `away`.
 
     A replica that its node has lost cannot vote, even though the node is alive.
@@ -33,10 +33,10 @@ def goes_on_without(partition: Partition, away: Collection[NodeId]) -> bool:
     if not partition.moving:
         return True
     without = (*away, *(replica.node_id for replica in partition.renewed))
-    return all(keeps_majority(nodes, without) for nodes in _before(partition, without))
+    return all(keeps_majority(nodes, without) for nodes in _earlier_voter_sets(partition, without))
 
 
-def _before(partition: Partition, away: Collection[NodeId]) -> list[list[NodeId]]:
+def _earlier_voter_sets(partition: Partition, away: Collection[NodeId]) -> list[list[NodeId]]:
     """Return the earlier sets of nodes that may still be the voters until the move is settled.
 
     One set is the leaving nodes plus the staying ones. A replica that the newest assignment added

@@ -41,7 +41,7 @@ ASSIGNMENTS_MAX = 1_000
 """The limit per command, which bounds the size of its record."""
 LEAVING_MAX = 2 * REPLICATION_FACTOR_MAX
 """The maximum number of leaving replicas that a partition may have before its move is settled."""
-_NOWHERE = Offset(0)
+_UNKNOWN_OFFSET = Offset(0)
 
 
 def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> Decision[Record]:
@@ -56,22 +56,22 @@ def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> De
         )
     if was_done(state, command.request_id):
         return Decision((), tuple(_find(state, each) for each in command.assignments))
-    wanted: dict[tuple[int, int], Partition] = {}
+    desired: dict[tuple[int, int], Partition] = {}
     reassignments: list[Reassignment] = []
     for assignment in command.assignments:
         partition = _find(state, assignment)
         if command.order_only and not _is_other_order(partition, assignment):
             continue  # Another assignment came first.
         key = (partition.topic_id, partition.number)
-        if key in wanted:
+        if key in desired:
             raise _invalid(assignment, "is named twice")
         _check_nodes(state, assignment, partition, command.dead_nodes, command.force)
         replicas = _replicas(state, partition, assignment.node_ids)
-        wanted[key] = reassigned_partition(partition, replicas, _NOWHERE)
-        _check_leaving(wanted[key], assignment)
+        desired[key] = reassigned_partition(partition, replicas, _UNKNOWN_OFFSET)
+        _check_leaving(desired[key], assignment)
         if replicas != partition.replicas:
             reassignments.append(Reassignment(*key, replicas))
-    answer = tuple(wanted.values())
+    answer = tuple(desired.values())
     if command.validate_only or not reassignments:
         return Decision((), answer)
     return Decision((PartitionsReassigned(tuple(reassignments), command.request_id),), answer)
@@ -98,7 +98,7 @@ def set_replication_factor(state: MetadataState, command: SetReplicationFactor) 
         assignment = Assignment(topic.name, partition.number, move.node_ids)
         _check_nodes(state, assignment, partition, command.dead_nodes, force=False)
         replicas = _replicas(state, partition, move.node_ids)
-        partitions.append(reassigned_partition(partition, replicas, _NOWHERE))
+        partitions.append(reassigned_partition(partition, replicas, _UNKNOWN_OFFSET))
         if replicas != partition.replicas:
             reassignments.append(Reassignment(topic.topic_id, partition.number, replicas))
     resized = replace(topic, partitions=tuple(partitions))
@@ -136,8 +136,8 @@ def settle_partitions(state: MetadataState, command: SettlePartitions) -> Decisi
         if topic is None or group.partition >= len(topic.partitions):
             continue
         partition = topic.partitions[group.partition]
-        wanted = tuple(sorted(replica.replica_id for replica in partition.replicas))
-        if partition.moving and group.version == partition.version and group.replica_ids == wanted:
+        desired = tuple(sorted(replica.replica_id for replica in partition.replicas))
+        if partition.moving and group.version == partition.version and group.replica_ids == desired:
             settled[(group.topic_id, group.partition)] = None
     return Decision((PartitionsSettled(tuple(settled)),) if settled else (), None)
 
@@ -195,11 +195,11 @@ def _check_nodes(
             raise _at_risk(assignment, f"only {live} of its {what} nodes {_listed(members)} live")
 
 
-def _check_leaving(wanted: Partition, assignment: Assignment) -> None:
-    if len(wanted.leaving) > LEAVING_MAX:
+def _check_leaving(desired: Partition, assignment: Assignment) -> None:
+    if len(desired.leaving) > LEAVING_MAX:
         raise _invalid(
             assignment,
-            f"has left {len(wanted.leaving)} replicas behind, at most {LEAVING_MAX} are allowed:"
+            f"has left {len(desired.leaving)} replicas behind, at most {LEAVING_MAX} are allowed:"
             " wait until the move is settled",
         )
 

@@ -17,7 +17,11 @@ from dataclasses import dataclass
 from replication.runtime.machine import Decision
 from replication.types import NodeId, ReplicaId
 from streamlog.cluster.metadata.checks import ADDRESS_CHARACTERS_MAX, RACK_CHARACTERS_MAX
-from streamlog.cluster.metadata.majorities import goes_on_without, is_majority, keeps_majority
+from streamlog.cluster.metadata.majorities import (
+    is_majority,
+    keeps_majority,
+    stays_available_without,
+)
 from streamlog.cluster.metadata.records import (
     ClusterVersionRaised,
     ControllersSet,
@@ -188,7 +192,7 @@ def _check_maintenance(state: MetadataState, node: Node, command: SetNodeConditi
     stuck = [
         partition
         for partition in state.node_groups(node.node_id)
-        if not goes_on_without(partition, away)
+        if not stays_available_without(partition, away)
     ]
     moving = [partition for partition in stuck if partition.moving]
     wait = f"; {_named(state, moving)} on the way to other nodes: wait for that" if moving else ""

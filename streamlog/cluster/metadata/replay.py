@@ -123,47 +123,49 @@ def replay(state: MetadataState, record: Record, offset: Offset) -> MetadataStat
         case NodeRegistered():
             return _with_registration(state, record)
         case TopicCreated():
-            return _noted(_with_topic(state, new_topic(record, offset)), record.request_id)
+            return _with_request_id(
+                _with_topic(state, new_topic(record, offset)), record.request_id
+            )
         case TopicConfigured():
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
             config = TopicConfig.from_stored(dict(record.overrides))
             altered = replace(topic, overrides=record.overrides, config=config)
-            return _noted(_with_topic(state, altered), record.request_id)
+            return _with_request_id(_with_topic(state, altered), record.request_id)
         case PartitionsAdded():
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
             grown = grown_topic(topic, record.partitions, offset, record.user)
-            return _noted(_with_topic(state, grown), record.request_id)
+            return _with_request_id(_with_topic(state, grown), record.request_id)
         case TopicDeleted():
-            return _noted(_without_topic(state, record.topic_id), record.request_id)
+            return _with_request_id(_without_topic(state, record.topic_id), record.request_id)
         case ProducerIdsAllocated():
             highest = max(state.next_producer_id, record.next_producer_id)
             return replace(state, next_producer_id=highest)
         case NodeConditionSet():
-            return _noted(_with_condition(state, record), record.request_id)
+            return _with_request_id(_with_condition(state, record), record.request_id)
         case NodeRemoved():
-            return _noted(_without_node(state, record.node_id), record.request_id)
+            return _with_request_id(_without_node(state, record.node_id), record.request_id)
         case ControllersSet():
-            return _noted(_with_controllers(state, record.node_ids), record.request_id)
+            return _with_request_id(_with_controllers(state, record.node_ids), record.request_id)
         case ClusterVersionRaised():
             version = max(state.cluster_version, record.version)
-            return _noted(replace(state, cluster_version=version), record.request_id)
+            return _with_request_id(replace(state, cluster_version=version), record.request_id)
         case PartitionsReassigned():
             for each in record.reassignments:
                 state = _reassigned(state, each, offset)
-            return _noted(state, record.request_id)
+            return _with_request_id(state, record.request_id)
         case PartitionsSettled():
             return _settled(state, record.partitions)
         case AccessChanged():
-            return _noted(_with_access(state, record), record.request_id)
+            return _with_request_id(_with_access(state, record), record.request_id)
         case _:
             assert_never(record)
 
 
-def _noted(state: MetadataState, request_id: int) -> MetadataState:
+def _with_request_id(state: MetadataState, request_id: int) -> MetadataState:
     if request_id == 0:
         return state
     recent = (*state.recent_requests, request_id)[-RECENT_REQUESTS_MAX:]

@@ -37,7 +37,7 @@ from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
 
-_NOWHERE = Offset(0)
+_UNKNOWN_OFFSET = Offset(0)
 
 
 def find_topic(state: MetadataState, name: str, request_id: int = 0) -> Topic:
@@ -82,7 +82,7 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
         command.request_id,
         command.user,
     )
-    topic = new_topic(record, _NOWHERE)
+    topic = new_topic(record, _UNKNOWN_OFFSET)
     return Decision(() if command.validate_only else (record,), topic)
 
 
@@ -109,7 +109,7 @@ def add_partitions(state: MetadataState, command: AddPartitions) -> Decision[Rec
     replication_factor = len(topic.partitions[0].replicas)
     _check_nodes(state, replication_factor, command.avoided_nodes)
     placed = _place(state, topic, replication_factor, command)
-    grown = grown_topic(topic, placed, _NOWHERE, command.user)
+    grown = grown_topic(topic, placed, _UNKNOWN_OFFSET, command.user)
     if command.validate_only:
         return Decision((), grown)
     record = PartitionsAdded(topic.topic_id, placed, command.request_id, command.user)

@@ -39,7 +39,7 @@ node stops. Until then, appended entries stay in the journal, and no checkpoint 
 
 
 @dataclass(frozen=True, slots=True)
-class _Waiting:
+class _QueuedJob:
     """A queued job, and the future for its result."""
 
     job: Callable[[], Awaitable[object]]
@@ -117,8 +117,8 @@ class GroupFiles:
         self.segments: SegmentLog | None = None
         """The segment log. It may be replaced only before any work begins, or within a job."""
         self._working = False
-        self._jobs: list[_Waiting] = []
-        self._job_came: asyncio.Future[None] | None = None
+        self._jobs: list[_QueuedJob] = []
+        self._job_arrived: asyncio.Future[None] | None = None
         """Wakes the task while it waits for a job that may run before a cut."""
         self._cut_failed_s: float | None = None
         """When a cut first failed because of damaged files."""
@@ -167,7 +167,7 @@ class GroupFiles:
         if self._failure is not None:
             raise self._failure
         done: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
-        self._jobs.append(_Waiting(job, before_cut, done))
+        self._jobs.append(_QueuedJob(job, before_cut, done))
         self._wake()
         self.kick()
         return await done
@@ -245,28 +245,28 @@ class GroupFiles:
         else:
             self._cut_failed_s = None
 
-    async def _job_before_cut(self, deadline_s: float) -> _Waiting | None:
+    async def _job_before_cut(self, deadline_s: float) -> _QueuedJob | None:
         """Wait for a job that may run before a cut. Return None on timeout or disk failure."""
         while self._failure is None:
             able = [] if self._truncations else [each for each in self._jobs if each.before_cut]
             if able:
                 self._jobs.remove(able[0])
                 return able[0]
-            self._job_came = asyncio.get_running_loop().create_future()
+            self._job_arrived = asyncio.get_running_loop().create_future()
             try:
                 async with asyncio.timeout_at(deadline_s):
-                    await self._job_came
+                    await self._job_arrived
             except TimeoutError:
                 return None
             finally:
-                self._job_came = None
+                self._job_arrived = None
         return None
 
     def _wake(self) -> None:
-        if self._job_came is not None and not self._job_came.done():
-            self._job_came.set_result(None)
+        if self._job_arrived is not None and not self._job_arrived.done():
+            self._job_arrived.set_result(None)
 
-    async def _run(self, waiting: _Waiting) -> None:
+    async def _run(self, waiting: _QueuedJob) -> None:
         job, done = waiting.job, waiting.done
         try:
             result = await job()

@@ -204,7 +204,7 @@ class Recovery:
         damage = await scan.unread_damage()
         if damage is not None:
             raise StorageFailed("recovery", f"{damage}: votes and records may be lost")
-        generation = await self._prove(loaded, scan)
+        generation = await self._rewrite_unproven(loaded, scan)
         missing = self._missing_end(scan, begin_lsn)
         for gap in (*scan.gaps[gaps:], *missing):
             self._lose(gap)
@@ -247,7 +247,9 @@ class Recovery:
             replayed_frames=self._frames,
         )
 
-    async def _prove(self, loaded: checkpoint.LoadedCheckpoint, scan: JournalScan) -> int:
+    async def _rewrite_unproven(
+        self, loaded: checkpoint.LoadedCheckpoint, scan: JournalScan
+    ) -> int:
         """Rewrite whatever may exist only in the page cache, before recovery acts on it.
 
         Return the newest checkpoint generation.

@@ -59,7 +59,7 @@ from streamlog.storage.v1.storage_mapping import (
 
 NOTHING = LogPosition(Term(0), Offset(0))
 NO_SEGMENTS = SegmentCheckpoint(NOTHING, Offset(0), 0)
-_OF_THE_LOG: Final = frozenset(
+_LOG_FRAME_KINDS: Final = frozenset(
     {FrameKind.APPEND, FrameKind.TRUNCATE, FrameKind.REFERENCE, FrameKind.LOG_START}
 )
 """The kinds of frame that depend on the log's earlier frames."""
@@ -116,7 +116,7 @@ class GroupReplay:
         self.damage: str | None = None
         self.lost: str | None = None
         """Why the replica may have forgotten a vote or an acknowledged entry, or None."""
-        self._cut = False
+        self._after_gap = False
         """Whether frames were lost since the log was last known. The log is frozen meanwhile."""
 
     @staticmethod
@@ -157,7 +157,7 @@ class GroupReplay:
 
     def lose(self, reason: str) -> None:
         """Mark the group as lost, because unreadable frames may have belonged to it."""
-        self._cut = True
+        self._after_gap = True
         if self.lost is None:
             self.lost = reason
 
@@ -166,7 +166,7 @@ class GroupReplay:
         if frame.header.lsn <= self.covered_lsn or self.deleted:
             return
         content = frame.content
-        if self._cut and frame.header.kind in _OF_THE_LOG and not self._connects(frame):
+        if self._after_gap and frame.header.kind in _LOG_FRAME_KINDS and not self._connects(frame):
             return
         match frame.header.kind:
             case FrameKind.APPEND:
@@ -206,8 +206,8 @@ class GroupReplay:
                 before = log_position_from_proto(message.begin)
             case _:
                 return False
-        self._cut = before != self._end_position()
-        return not self._cut
+        self._after_gap = before != self._end_position()
+        return not self._after_gap
 
     def _end_position(self) -> LogPosition | None:
         """Return the log's end with its term, or None if a truncation made the term unknown."""
@@ -285,7 +285,7 @@ class GroupReplay:
         )
 
     def _installed(self, message: storage_pb2.InstalledLog) -> None:
-        self.damage, self._cut = None, False
+        self.damage, self._after_gap = None, False
         self.pieces.clear()
         self.references.clear()
         self.generation = message.generation

@@ -43,7 +43,7 @@ async def open_log(
     for files of a newer format, or OSError.
     """
     log = SegmentLog(directory, start)
-    bases = await _sort_files(log, checkpoint)
+    bases = await _classify_files(log, checkpoint)
     known_to = await _restore_state(log, bases, checkpoint)
     try:
         await _open_segments(log, bases, checkpoint, known_to)
@@ -61,7 +61,7 @@ async def open_log(
     return log
 
 
-async def _sort_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
+async def _classify_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
     """Return the base offsets of the segments to keep, and mark unneeded files as obsolete."""
     directory = log.directory
     found: dict[str, list[int]] = {SEGMENT: [], INDEX: [], TIME_INDEX: [], STATE: []}

@@ -166,7 +166,7 @@ class LogState:
         Raises StreamlogError(OVERLOADED) while the state is being rebuilt.
         """
         if not self.exact:
-            raise _not_now()
+            raise _rebuilding_error()
         return self._data_end
 
     def producer(self, producer_id: int) -> ProducerState | None:
@@ -269,7 +269,7 @@ class LogState:
         DUPLICATE_SEQUENCE, or OVERLOADED while the table is being rebuilt.
         """
         if not self.exact:
-            raise _not_now()
+            raise _rebuilding_error()
         known = self._producers.get(producer_id)
         if known is not None and epoch < known.epoch:
             raise StreamlogError(
@@ -320,7 +320,7 @@ def thaw(frozen: FrozenLogState) -> LogState:
     return LogState(frozen.terms, frozen.producers, frozen.data_end)
 
 
-def _not_now() -> StreamlogError:
+def _rebuilding_error() -> StreamlogError:
     return StreamlogError(
         Reason.OVERLOADED, "the log's state is being rebuilt; try again", retry_after_ms=50
     )

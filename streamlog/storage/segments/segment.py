@@ -338,9 +338,9 @@ class Segment:
                 position += len(frames)
                 at = entries[-1].end
                 if position > SEGMENT_FILE_BYTES_MAX:
-                    raise self._foreign(f"has more than {SEGMENT_FILE_BYTES_MAX} bytes")
+                    raise self._copy_mismatch(f"has more than {SEGMENT_FILE_BYTES_MAX} bytes")
             if at != self.end:
-                raise self._foreign(f"ends at {at}")
+                raise self._copy_mismatch(f"ends at {at}")
             await file.sync()
         finally:
             await file.close()
@@ -475,12 +475,12 @@ class Segment:
 
     def _check_copy(self, entries: tuple[EntryMeta, ...], at: int) -> None:
         if not entries or entries[0].base != at or entries[-1].end > self.end:
-            raise self._foreign(f"brought {len(entries)} entries for offset {at}")
+            raise self._copy_mismatch(f"brought {len(entries)} entries for offset {at}")
         for entry in entries:
             if not self.directory.has_entry(entry.base, entry.term):
-                raise self._foreign(f"has term {entry.term} at offset {entry.base}")
+                raise self._copy_mismatch(f"has term {entry.term} at offset {entry.base}")
 
-    def _foreign(self, detail: str) -> LogCorrupt:
+    def _copy_mismatch(self, detail: str) -> LogCorrupt:
         return LogCorrupt(
             self.directory.identity.group_id,
             self._staged_path,

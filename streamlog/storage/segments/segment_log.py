@@ -73,7 +73,7 @@ class SegmentLog:
         """The lowest truncation since the latest `checkpoint` call began."""
         self._write_limit = 0
         """The write in progress skips frames at or above this offset. Truncations lower it."""
-        self._cut_at_will = True
+        self._before_first_cut = True
         """True until the first `cut_files`. Until then only leftovers from before the log was
         opened need cutting, so no truncation has to become durable first.
         """
@@ -305,7 +305,7 @@ class SegmentLog:
         durable yet, so nothing is cut for it until the next call. Raises LogCorrupt if damage hides
         the position of a cut. The call can be repeated after the repair.
         """
-        self._cut_at_will = False
+        self._before_first_cut = False
         moment = self.directory.truncations
         cuts = [(s, s.cut_to) for s in self.segments if s.cut_to is not None]
         inexact = [s for s in self.segments if not s.exact]
@@ -346,7 +346,7 @@ class SegmentLog:
         """Write the frames that are pending now, in order, except those truncated meanwhile."""
         self._write_limit = self.active.end
         if self.needs_cut:
-            invariant(self._cut_at_will, "files are cut before they are written again")
+            invariant(self._before_first_cut, "files are cut before they are written again")
             await self.cut_files()
         tail = self.tail
         while run := tail.next_run(self._write_limit, WRITE_BYTES_MAX, WRITE_BUFFERS_MAX):

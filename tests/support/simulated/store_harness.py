@@ -30,7 +30,7 @@ from replication.types import (
     Term,
     WriteSequence,
 )
-from streamlog.storage.disk_space import DiskSpace, PatientDisk
+from streamlog.storage.disk_space import DiskSpace, SpaceRetryingDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.identity import NodeIdentity
@@ -161,7 +161,7 @@ def new_store(
 ) -> NodeStore:
     space = DiskSpace(disk, settings.disk_reserve_bytes)
     return NodeStore(
-        PatientDisk(disk, space),
+        SpaceRetryingDisk(disk, space),
         LoopClock(),
         identity,
         codec=BatchEntryCodec(),

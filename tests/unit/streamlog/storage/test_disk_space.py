@@ -9,7 +9,7 @@ import pytest
 from jepsen_like.sim.ports.disk import SimDisk
 from replication.errors import DiskFull
 from replication.types import HardState, ReplicaId, Term, WriteSequence
-from streamlog.storage.disk_space import PATH, DiskSpace, PatientDisk
+from streamlog.storage.disk_space import PATH, DiskSpace, SpaceRetryingDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.store import NodeStore
 from tests.support.simulated.store_harness import (
@@ -39,7 +39,7 @@ class Stored:
         self.space = DiskSpace(
             disk, RESERVE, on_full=self.told.append, on_room=lambda: self.told.append("room")
         )
-        self.patient = PatientDisk(disk, self.space)
+        self.patient = SpaceRetryingDisk(disk, self.space)
         self.store = NodeStore(
             self.patient,
             LoopClock(),
@@ -174,7 +174,7 @@ def test_a_stop_does_not_wait_for_room():
         stored.disk.faults.capacity_bytes -= RESERVE
         append_values(log, 2, 1, [[random.Random(1).randbytes(150_000)]])
         await asyncio.sleep(5)
-        stored.patient.wait_no_more()
+        stored.patient.stop_waiting()
         await stored.store.stop()
         stored.disk.faults.capacity_bytes = UNLIMITED
         again = await Stored(stored.disk.process_killed()).started()

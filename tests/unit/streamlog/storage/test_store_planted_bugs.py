@@ -83,7 +83,7 @@ def believe_the_page_cache(patch: pytest.MonkeyPatch) -> None:
     async def prove(_self: Recovery, loaded: LoadedCheckpoint, _scan: JournalScan) -> int:
         return loaded.newest_generation
 
-    patch.setattr(Recovery, "_prove", prove)
+    patch.setattr(Recovery, "_rewrite_unproven", prove)
 
 
 def forget_truncations_in_the_replay(patch: pytest.MonkeyPatch) -> None:

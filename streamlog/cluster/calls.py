@@ -109,7 +109,7 @@ def decoded(message: type[MessageT], request: bytes) -> MessageT:
     try:
         return message.FromString(request)
     except DecodeError as error:
-        refusal = f"the request is no {message.DESCRIPTOR.name}"
+        refusal = f"the request is not a valid {message.DESCRIPTOR.name}"
         raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, refusal)) from error
 
 

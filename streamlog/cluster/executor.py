@@ -163,7 +163,9 @@ class Executor:
         known = self._host.leader_of(METADATA_GROUP)
         leader = None if known is None or known.node_id == self._identity.node_id else known.node_id
         address = None if leader is None else self._view.address_of(leader)
-        return not_leader(leader, address, f"node {self._identity.node_id} leads no metadata")
+        return not_leader(
+            leader, address, f"node {self._identity.node_id} is not the metadata leader"
+        )
 
     async def serve(self, _: Call, data: bytes) -> bytes:
         """Execute a command of another node. Raises CallFailed."""

@@ -90,7 +90,7 @@ class Forwarding:
             backoff_ms = min(2 * backoff_ms, BACKOFF_MAX_MS)
             await asyncio.sleep(min(pause_ms, max(left_ms, 0)) / 1_000)
         reason = Reason.METADATA_OUTCOME_UNKNOWN if unknown else Reason.METADATA_UNAVAILABLE
-        raise StreamlogError(reason, f"{reason.info.documentation} Last heard: {last}")
+        raise StreamlogError(reason, f"{reason.info.documentation} Last error: {last}")
 
     async def _attempt(self, command: Command, timeout_ms: float) -> Executed:
         if self._executor.leads:

@@ -438,15 +438,16 @@ class LocalReplicas:
         self._lost[partition.group_id] = partition
         if known:
             return
-        note = "it is not made anew, because a blank replica must not vote"
+        note = "the replica is not recreated, because a blank replica must not vote"
         if partition.group_id in self._host.groups:
-            note = "part of the journal can not be read, and a vote may have been there"
+            note = "part of the journal cannot be read, and it may have held a vote"
         if len(partition.replicas) + len(partition.leaving) == 1:
             note += (
-                "; it is the only one: streamlog partition force-recover goes on with what is left"
+                ". It is the only replica. Run `streamlog partition force-recover` to continue with"
+                " what is left"
             )
         else:
-            note += "; the others are asked to take a new one in its place"
+            note += ". The other replicas are asked to add a replacement"
         _log.error(
             "replica_lost",
             extra={

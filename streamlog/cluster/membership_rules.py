@@ -149,8 +149,8 @@ def duplicate_refusal(
     return StreamlogError(
         Reason.IDENTITY_IN_USE,
         f"another process runs as node {identity.node_id} on data directory"
-        f" {identity.directory_id:032x} or a copy of it, as {', '.join(addresses)} tells:"
-        " stop that one first; a copy needs to be deleted, and its node to be started on an"
+        f" {identity.directory_id:032x} or a copy of it, according to {', '.join(addresses)}."
+        " Stop that process first. If it runs on a copy, delete the copy and start that node on an"
         " empty directory with a node id that was never used",
         {"node_id": str(identity.node_id)},
     )
@@ -292,8 +292,8 @@ def check_heard_process(node_id: NodeId, boot_id: int, heard_boot_id: int) -> No
     if heard_boot_id not in {0, boot_id}:
         raise StreamlogError(
             Reason.IDENTITY_IN_USE,
-            f"node {node_id} is heard from another process: two run on one data"
-            " directory, or on a copy of it",
+            f"node {node_id} is already running in another process, on the same data"
+            " directory or on a copy of it",
             {"node_id": str(node_id)},
         )
 
@@ -328,8 +328,8 @@ def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone
             raise StreamlogError(
                 Reason.NODE_ID_TAKEN,
                 f"node {node_id} was removed from cluster"
-                f" {cluster_id:032x}, as node {answer.node_id} tells: its data directory can be"
-                " deleted; to take part again it needs an empty one, and a node id that was never"
+                f" {cluster_id:032x}, according to node {answer.node_id}. Its data directory can be"
+                " deleted. To rejoin, it needs an empty directory and a node id that was never"
                 " used",
                 {"node_id": str(node_id)},
             )
@@ -338,7 +338,7 @@ def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone
             Reason.CLUSTER_MISMATCH,
             f"node {node_id} is the only one of cluster"
             f" {cluster_id:032x}, and node {answer.node_id} of its controllers belongs to"
-            f" cluster {answer.cluster_id:032x}: they were formed apart, and can not"
+            f" cluster {answer.cluster_id:032x}: they were formed apart, and cannot"
             " become one. Keep the directory of one node, whose records you want: start it"
             " with only itself in controllers. Start the others on empty directories with"
             " that node alone in controllers and without new.cluster; then name all of them"
@@ -350,13 +350,13 @@ def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone
 def claim_refusal(claim: MembershipClaim, node_id: NodeId, cluster_id: int) -> StreamlogError:
     """Return the error for a membership claim. `cluster_id` is this node's, or 0 if it is blank."""
     member = (
-        f"node {node_id} is a member of cluster {claim.cluster_id:032x}, as node {claim.node_id} of"
-        " it tells"
+        f"node {node_id} is a member of cluster {claim.cluster_id:032x}, according to node"
+        f" {claim.node_id} of that cluster"
     )
     advice = (
         f"If its disk was lost: stop it, start a node in its place on an empty directory, with the"
         f" controllers of that cluster, without new.cluster and under an id NEW that was never used,"
-        f" then streamlog node replace {node_id} --with NEW. If it shall be a cluster of its own:"
+        f" then streamlog node replace {node_id} --with NEW. If it should be a cluster of its own:"
         f" give it another address, or remove node {node_id} from cluster {claim.cluster_id:032x}"
         " first"
     )

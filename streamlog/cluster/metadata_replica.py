@@ -121,10 +121,10 @@ class MetadataReplica:
             "metadata_replica_lost",
             extra={
                 "replica_id": lost,
-                "note": "part of the journal is not there, or can not be read, and a vote may have"
-                " been in it; the other controllers are asked for a new replica. Without a majority"
-                " of them: stop the controllers whose replica is lost, and streamlog cluster"
-                " force-recover goes on with the one that has most",
+                "note": "part of the journal is missing or unreadable, and it may have held a vote."
+                " The other controllers are asked for a new replica. If they have no majority, stop"
+                " the controllers whose replica is lost, and run `streamlog cluster force-recover`"
+                " to continue with the most complete replica",
             },
         )
         while self._local.state.metadata_replica_id == lost:
@@ -142,7 +142,7 @@ class MetadataReplica:
                 await self._postpone(str(error))
                 continue
             if executed.node is None or executed.node.metadata_replica_id == lost:
-                await self._postpone("the metadata's leader is of a version that knows no renewal")
+                await self._postpone("the metadata leader's release cannot replace lost replicas")
                 continue
             # Save both at once, so that a restart knows that the group must be created again.
             await self._local.save(
@@ -158,8 +158,8 @@ class MetadataReplica:
         self._problems.found(
             Problem.METADATA_REPLICA_LOST,
             "its replica of the metadata is lost, and a majority of the controllers has to replace"
-            " it before the node serves. If the lost ones are the majority, nothing is safe by"
-            " itself: stop the nodes that say this, and streamlog cluster force-recover goes on with"
-            f" what another one has ({reason})",
+            " it before the node serves. If a majority of the replicas is lost, no automatic"
+            " recovery is safe: stop the nodes that report this, and run `streamlog cluster"
+            f" force-recover` to continue with another node's replica ({reason})",
         )
         await asyncio.sleep(PAUSE_MS / 1_000)

@@ -76,8 +76,8 @@ def _wrong(clock: ClusterClock) -> str:
         return "the clock was wrong until just now"
     return (
         f"the clock is {_seconds(abs(ahead_ms))} {'behind' if ahead_ms < 0 else 'ahead of'} that of"
-        f" most nodes, {_seconds(clock.offset_max_ms)} are allowed: set it, by NTP; until then records"
-        " get the time of the others, and none is deleted here because of its age"
+        f" most nodes, {_seconds(clock.offset_max_ms)} are allowed. Correct it with NTP. Until then,"
+        " records get the other nodes' time, and this node deletes no records by age"
     )
 
 
@@ -87,9 +87,9 @@ def _disputed(clock: ClusterClock) -> str:
         for node_id, ahead_ms in sorted(clock.others_ahead_ms().items())
     )
     return (
-        f"too few clocks agree to tell which is right; ahead of this one by: {others}. Set the wrong"
-        " ones, by NTP, or start the nodes that are down; until then no record is deleted here because"
-        " of its age"
+        f"too few clocks agree to tell which is right; ahead of this one by: {others}. Correct the"
+        " wrong clocks with NTP, or start the nodes that are down. Until then, this node deletes no"
+        " records by age"
     )
 
 

@@ -141,7 +141,7 @@ class Registration:
 
     def _unreachable(self, error: StreamlogError) -> str:
         return (
-            f"the node can not register: {error.message}. It advertises"
+            f"the node cannot register: {error.message}. It advertises"
             f" {self._settings.now.advertised}, and looks for controllers at"
             f" {controllers_text(self._settings.now)}: start a majority of them; if their addresses"
             " changed, correct controllers on every node"

@@ -219,8 +219,8 @@ class DiskSpace:
         self._is_full = True
         self._on_full(
             f"the disk is full: {self.free_bytes >> 20} MiB are left, and disk.reserve.bytes"
-            f" ({self._reserve_bytes >> 20} MiB) is for the node itself. Records are refused, reads go"
-            " on. Make room: remove other programs' files, delete topics, or lower retention.ms"
+            f" ({self._reserve_bytes >> 20} MiB) is reserved for the node. Records are refused, and reads"
+            " continue. To free space: remove other programs' files, delete topics, or lower retention.ms"
         )
 
 

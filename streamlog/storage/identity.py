@@ -159,10 +159,10 @@ async def identity_damage(disk: Disk, identity: NodeIdentity) -> str | None:
     if found.directory_id != identity.directory_id:
         raise IdentityRefused(
             PATH,
-            f"it is that of data directory {found.directory_id:032x}, and this node runs on"
+            f"the file belongs to data directory {found.directory_id:032x}, and this node runs on"
             f" {identity.directory_id:032x}: another directory was put in its place",
         )
-    return None if found == identity else "the file is an older one"
+    return None if found == identity else "the file is outdated"
 
 
 async def mark_running(disk: Disk) -> bool:

@@ -66,7 +66,7 @@ def check_reach(
         detail = f"is missing, and the log begins at offset {start}"
         raise LogCorrupt(identity.group_id, path, detail)
     if end is not None and end < start:
-        detail = f"ends at offset {end}, and the log begins at {start}: an older one"
+        detail = f"ends at offset {end}, and the log begins at {start}, so it is outdated"
         raise LogCorrupt(identity.group_id, path, detail)
 
 

@@ -43,10 +43,10 @@ TIMESTAMP_MS_MAX: Final = 2**62 - 1
 """
 
 _REFUSED_FLAGS: Final = (
-    (APPEND_TIME, "append time is the topic's choice, not the producer's"),
-    (CONTROL, "control batches are the leader's to write"),
+    (APPEND_TIME, "append time is a topic setting, and a producer cannot request it"),
+    (CONTROL, "only the leader writes control batches"),
     (TRANSACTIONAL, "transactions are not supported by this version"),
-    (HAS_DELETE_HORIZON, "the delete horizon is the broker's to set"),
+    (HAS_DELETE_HORIZON, "only the broker sets the delete horizon"),
     (ENCRYPTED, "encrypted payloads are not supported by this version"),
 )
 _CODEC_MASK: Final = 0xF

@@ -39,7 +39,7 @@ def decode_record(data: bytes) -> Record:
     try:
         record = record_from_proto(pb.MetadataRecord.FromString(data))
     except DecodeError as error:
-        raise UnreadableMetadata("a metadata record is no MetadataRecord message") from error
+        raise UnreadableMetadata("a metadata record is not a valid MetadataRecord") from error
     if record is None:
         raise UnreadableMetadata(
             "a metadata record is of a kind that this version does not know; was the node"
@@ -61,7 +61,7 @@ def decode_snapshot(data: bytes) -> MetadataState:
     try:
         message = pb.MetadataSnapshot.FromString(data)
     except DecodeError as error:
-        raise UnreadableMetadata("the metadata snapshot is no MetadataSnapshot") from error
+        raise UnreadableMetadata("the metadata snapshot is not a valid MetadataSnapshot") from error
     if message.format_version != SNAPSHOT_FORMAT_VERSION:
         raise UnreadableMetadata(
             f"the metadata snapshot has format version {message.format_version}, this version"

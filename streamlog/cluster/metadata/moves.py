@@ -171,7 +171,7 @@ def _check_nodes(
     if not 1 <= len(nodes) <= REPLICATION_FACTOR_MAX or len(dict.fromkeys(nodes)) != len(nodes):
         raise _invalid(
             assignment,
-            f"shall be on nodes {_listed(nodes)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
+            f"is assigned to nodes {_listed(nodes)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
             " needed",
         )
     present = dict.fromkeys(
@@ -182,17 +182,19 @@ def _check_nodes(
         if node_id in present:
             continue
         if node_id in dead:
-            raise _invalid(assignment, f"can not go to node {node_id}, which seems dead")
+            raise _invalid(assignment, f"cannot move to node {node_id}, which seems dead")
         if node.condition is not NodeCondition.ACTIVE:
             raise _invalid(
-                assignment, f"can not go to node {node_id}, which is drained or in maintenance"
+                assignment, f"cannot move to node {node_id}, which is drained or in maintenance"
             )
     if force or sorted(nodes) == sorted(partition.node_ids):
         return
     for what, members in (("present", partition.node_ids), ("new", nodes)):
         live = sum(node_id not in dead for node_id in members)
         if not is_majority(live, len(members)):
-            raise _at_risk(assignment, f"only {live} of its {what} nodes {_listed(members)} live")
+            raise _at_risk(
+                assignment, f"only {live} of its {what} nodes {_listed(members)} are alive"
+            )
 
 
 def _check_leaving(desired: Partition, assignment: Assignment) -> None:

@@ -62,7 +62,7 @@ def find_node(state: MetadataState, node_id: NodeId) -> Node:
         gone = " (it was removed)" if node_id in state.removed_nodes else ""
         raise StreamlogError(
             Reason.UNKNOWN_NODE,
-            f"there is no node {node_id}{gone}; registered are {known or 'none'}",
+            f"there is no node {node_id}{gone}; registered nodes: {known or 'none'}",
             {"node_id": str(node_id)},
         )
     return node
@@ -163,7 +163,7 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decis
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"node {command.replacement} is named as the replacement of node {node.node_id}, which"
-            " shall not be drained",
+            " is not being drained",
         )
     changed = (node.condition, node.replacement) != (command.condition, command.replacement)
     # Validating a maintenance asks whether the node may go down now, whatever its condition is.
@@ -195,8 +195,8 @@ def _check_maintenance(state: MetadataState, node: Node, command: SetNodeConditi
         if not stays_available_without(partition, away)
     ]
     moving = [partition for partition in stuck if partition.moving]
-    wait = f"; {_named(state, moving)} on the way to other nodes: wait for that" if moving else ""
-    what = f"would be without a majority while {node.node_id} rests"
+    wait = f"; wait for the move of {_named(state, moving)} to finish" if moving else ""
+    what = f"would be without a majority while node {node.node_id} is in maintenance"
     _refuse_stuck(state, node, stuck, what, away, wait)
 
 
@@ -220,8 +220,8 @@ def _check_metadata(
         if command.voters and (command.old_voters or command.voters != state.controllers):
             present = sorted(dict.fromkeys((*command.voters, *command.old_voters)))
             change = (
-                f"; the controllers change: {_listed(state.controllers)} shall vote,"
-                f" {_listed(present)} do: wait until that is done"
+                f"; the controllers are changing (desired: {_listed(state.controllers)};"
+                f" voting: {_listed(present)}): wait until that is done"
             )
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
@@ -238,7 +238,7 @@ def _check_draining(state: MetadataState, node: Node, command: SetNodeCondition)
         if not usable or other.node_id in command.dead_nodes:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"node {other.node_id} can not replace node {node.node_id}: it must be another"
+                f"node {other.node_id} cannot replace node {node.node_id}: it must be another"
                 " one, alive, and neither drained nor in maintenance",
             )
     others = sum(
@@ -298,8 +298,8 @@ def remove_node(state: MetadataState, command: RemoveNode) -> Decision[Record]:
     if node.node_id in command.voters:
         raise StreamlogError(
             Reason.NODE_IN_USE,
-            f"node {node.node_id} still votes on the metadata ({_listed(command.voters)} do,"
-            f" {_listed(state.controllers)} shall): wait until it votes no more",
+            f"node {node.node_id} still votes on the metadata (voting: {_listed(command.voters)};"
+            f" desired: {_listed(state.controllers)}): wait until it no longer votes",
             {"node_id": str(node.node_id)},
         )
     held = state.node_groups(node.node_id)
@@ -330,14 +330,14 @@ def set_controllers(state: MetadataState, command: SetControllers) -> Decision[R
         if node_id not in state.controllers and node.condition is not NodeCondition.ACTIVE:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"node {node_id} is drained or in maintenance: it can not become a controller",
+                f"node {node_id} is drained or in maintenance: it cannot become a controller",
             )
     # The current voters need no check, because this commits only if a majority of them is alive.
     live = sum(node_id not in command.dead_nodes for node_id in wanted)
     if not is_majority(live, len(wanted)):
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
-            f"only {live} of the {len(wanted)} new controllers {_listed(wanted)} live",
+            f"only {live} of the {len(wanted)} new controllers {_listed(wanted)} are alive",
         )
     if command.validate_only:
         return Decision((), wanted)
@@ -352,12 +352,12 @@ def raise_cluster_version(state: MetadataState, command: RaiseClusterVersion) ->
     if version < state.cluster_version:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"the cluster has version {state.cluster_version}, and can not go back to {version}",
+            f"the cluster has version {state.cluster_version}, and cannot go back to {version}",
         )
     behind = [node for node in state.nodes.values() if node.supported_version < version]
     if behind:
         known = ", ".join(
-            f"node {node.node_id} {node.supported_version}"
+            f"node {node.node_id} supports {node.supported_version}"
             for node in sorted(behind, key=lambda node: node.node_id)[:_NAMED_MAX]
         )
         raise StreamlogError(

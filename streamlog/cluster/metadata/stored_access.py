@@ -22,7 +22,7 @@ def entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry,
     entries = []
     for message in messages:
         if (entry := access_entry_from_proto(message)) is None:
-            raise ValueError("an entry is no user, API key, member of a role, ACL or quota")
+            raise ValueError("an entry is not a user, API key, role member, ACL or quota")
         entries.append(entry)
     return tuple(entries)
 

@@ -149,7 +149,7 @@ def _check_room_for_partitions(state: MetadataState, user: str, wanted: int, pre
     if more > (room := shares.room(PARTITIONS_MAX, used, held)):
         raise StreamlogError(
             Reason.INVALID_PARTITION_COUNT,
-            f"{more} partitions more are too many: the cluster has {used} of at most"
+            f"cannot add {more} partitions: the cluster has {used} of at most"
             f" {PARTITIONS_MAX}{shares.explain(user, held)}",
             {"value": str(wanted), "minimum": str(present + 1), "maximum": str(present + room)},
         )

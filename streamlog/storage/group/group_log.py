@@ -360,8 +360,8 @@ class GroupLog:
             raise LogCorrupt(
                 self._creation.group_id,
                 "the journal",
-                f"what replica {self._creation.local_replica_id} promised may be forgotten: another"
-                " one must take its place",
+                f"replica {self._creation.local_replica_id} may have forgotten votes or entries:"
+                " another one must take its place",
             )
 
     def accept_loss(self) -> asyncio.Future[None]:

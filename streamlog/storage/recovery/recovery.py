@@ -63,9 +63,9 @@ from streamlog.storage.storage_codec import pending_log_starts, rebase_membershi
 from streamlog.storage.v1 import storage_pb2
 
 _ADVICE: Final = (
-    "What this node promised may be in there, so it does not start without it: put it back as it"
-    " was. If it is lost, start a node in its place, on an empty data directory and under a node"
-    " id that was never used"
+    "This data may hold the node's votes and acknowledged records, so the node cannot start"
+    " without it: put it back as it was. If it is lost, start a node in its place, on an empty"
+    " data directory and under a node id that was never used"
 )
 _LOG = logging.getLogger(__name__)
 _WRITE_BYTES: Final = 4 << 20
@@ -346,7 +346,7 @@ class Recovery:
         for group in self._groups.values():
             if group.covered_lsn < gap.resumed_lsn - 1:
                 group.lose(
-                    f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} of the journal can not "
+                    f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} of the journal cannot "
                     f"be read ({gap.path}, byte {gap.position})"
                 )
 

@@ -278,5 +278,5 @@ def test_a_claim_of_another_cluster_names_both_sides(cluster_id: int, reason: Re
     """Whether the directory is blank, or belongs to a cluster of its own."""
     error = rules.claim_refusal(MembershipClaim(NodeId(2), 0xBAD), NodeId(1), cluster_id)
     assert error.reason is reason
-    assert f"node 1 is a member of cluster {0xBAD:032x}, as node 2 of it tells" in error.message
+    assert f"node 1 is a member of cluster {0xBAD:032x}, according to node 2" in error.message
     assert ("is blank" in error.message) == (cluster_id == 0)

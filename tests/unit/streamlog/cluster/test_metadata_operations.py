@@ -174,12 +174,12 @@ def test_only_the_newest_assignment_is_settled() -> None:
         (move("a", 7, 1), Reason.UNKNOWN_PARTITION, "0 to 0"),
         (move("a", 0), Reason.INVALID_REQUEST, "1 to 7 different ones"),
         (move("a", 0, 1, 1), Reason.INVALID_REQUEST, "1 to 7 different ones"),
-        (move("a", 0, 1, 2, 9), Reason.UNKNOWN_NODE, "no node 9; registered are 1, 2, 3, 4"),
+        (move("a", 0, 1, 2, 9), Reason.UNKNOWN_NODE, "no node 9; registered nodes: 1, 2, 3, 4"),
         (move("a", 0, 1, 2, 4, dead_nodes=nodes(4)), Reason.INVALID_REQUEST, "seems dead"),
         (
             move("a", 0, 1, 2, 4, dead_nodes=nodes(2, 3)),
             Reason.MAJORITY_AT_RISK,
-            "only 1 of its present nodes 1, 2, 3 live",
+            "only 1 of its present nodes 1, 2, 3 are alive",
         ),
         (move("a", 0, 2, dead_nodes=nodes(2)), Reason.MAJORITY_AT_RISK, "0 of its new nodes"),
         (
@@ -202,12 +202,12 @@ def test_only_the_newest_assignment_is_settled() -> None:
         (
             SetNodeCondition(NodeId(3), DRAINING, NodeId(3)),
             Reason.INVALID_REQUEST,
-            "can not replace node 3",
+            "cannot replace node 3",
         ),
         (
             SetNodeCondition(NodeId(3), MAINTENANCE, NodeId(4)),
             Reason.INVALID_REQUEST,
-            "shall not be drained",
+            "is not being drained",
         ),
         (
             SetNodeCondition(NodeId(1), DRAINING, dead_nodes=nodes(2, 3)),
@@ -227,7 +227,7 @@ def test_only_the_newest_assignment_is_settled() -> None:
         (
             SetNodeCondition(NodeId(1), MAINTENANCE, voters=nodes(1)),
             Reason.MAJORITY_AT_RISK,
-            "the controllers change: 1, 2, 3 shall vote, 1 do: wait until that is done",
+            "the controllers are changing (desired: 1, 2, 3; voting: 1): wait until that is done",
         ),
         (
             SetNodeCondition(NodeId(1), MAINTENANCE, voters=nodes(1, 2, 3), old_voters=nodes(1)),
@@ -254,7 +254,7 @@ def test_only_the_newest_assignment_is_settled() -> None:
         (
             RemoveNode(NodeId(4), voters=nodes(1, 2, 4)),
             Reason.NODE_IN_USE,
-            "node 4 still votes on the metadata (1, 2, 4 do, 1, 2, 3 shall): wait until",
+            "node 4 still votes on the metadata (voting: 1, 2, 4; desired: 1, 2, 3): wait until",
         ),
         (RemoveNode(NodeId(1)), Reason.NODE_IN_USE, "is a controller"),
         (SetControllers(()), Reason.INVALID_REQUEST, "1 to 7 different"),
@@ -263,7 +263,7 @@ def test_only_the_newest_assignment_is_settled() -> None:
         (
             SetControllers(nodes(1, 2, 4), dead_nodes=nodes(2, 4)),
             Reason.MAJORITY_AT_RISK,
-            "only 1 of the 3 new controllers 1, 2, 4 live",
+            "only 1 of the 3 new controllers 1, 2, 4 are alive",
         ),
     ],
 )
@@ -322,7 +322,7 @@ def test_maintenance_needs_a_majority_of_old_and_new_replicas(
         error = bench.refused(command)
         assert error.reason is Reason.MAJORITY_AT_RISK
         assert "a/0 would be without a majority" in error.message
-        assert "a/0 on the way to other nodes: wait" in error.message
+        assert "wait for the move of a/0 to finish" in error.message
     else:
         bench.do(command)
         assert bench.state.nodes[NodeId(node)].condition is MAINTENANCE
@@ -657,14 +657,14 @@ def test_the_cluster_version_rises_once_all_nodes_know_it(monkeypatch: pytest.Mo
         bench.do(registration(node, 3))
     refusal = bench.refused(RaiseClusterVersion(3))
     assert refusal.reason is Reason.INVALID_REQUEST
-    assert "version 3 is not known to all nodes (node 3 1)" in refusal.message
+    assert "version 3 is not known to all nodes (node 3 supports 1)" in refusal.message
     bench.do(registration(3, 4))
     assert bench.do(RaiseClusterVersion(validate_only=True)) == ClusterVersion(3)
     assert bench.state.cluster_version == 1
     assert bench.do(RaiseClusterVersion(request_id=9)) == ClusterVersion(3)
     assert bench.do(RaiseClusterVersion(3, request_id=9)) == ClusterVersion(3)
     assert (bench.state.cluster_version, bench.state.newest_version) == (3, 3)
-    assert "can not go back to 2" in bench.refused(RaiseClusterVersion(2)).message
+    assert "cannot go back to 2" in bench.refused(RaiseClusterVersion(2)).message
     refusal = bench.refused(registration(1, 2))
     assert refusal.reason is Reason.UNSUPPORTED_VERSION
     assert "start the release that the other nodes run" in refusal.message

@@ -197,7 +197,7 @@ def test_a_dead_node_is_replaced(world: World) -> None:
     node = world.nodes[1]
     operations = node.cluster.operations
     world.wait(lambda: 3 not in node.host.live_nodes() and 4 in node.host.live_nodes())
-    with pytest.raises(StreamlogError, match="can not replace"):
+    with pytest.raises(StreamlogError, match="cannot replace"):
         node.run(operations.set_condition(NodeId(3), NodeCondition.DRAINING, replacement=NodeId(3)))
     node.run(operations.set_controllers([NodeId(1), NodeId(2), NodeId(4)]))
     node.run(operations.set_condition(NodeId(3), NodeCondition.DRAINING, replacement=NodeId(4)))
@@ -259,7 +259,7 @@ def test_who_votes_still_is_not_spared(world: World) -> None:
     world.wait(lambda: votes(1))
     name(1, 2, 3)
     assert votes(1)
-    with pytest.raises(StreamlogError, match="1, 2, 3 shall vote, 1 do") as caught:
+    with pytest.raises(StreamlogError, match="desired: 1, 2, 3; voting: 1") as caught:
         node.run(operations.set_condition(NodeId(1), NodeCondition.MAINTENANCE))
     assert caught.value.reason is Reason.MAJORITY_AT_RISK
     world.wait(lambda: votes(1, 2, 3))

@@ -29,15 +29,15 @@ def rows(text: str) -> list[str]:
 def test_exit_codes() -> None:
     """All that there are, and no others."""
     codes = {value for name, value in vars(failure).items() if name.startswith("EXIT_")}
-    listed = {int(cell) for cell in rows(section("What programs may rely on")) if cell.isdigit()}
+    listed = {int(cell) for cell in rows(section("Call commands from scripts")) if cell.isdigit()}
     assert listed == codes | {0}
 
 
 def test_fields() -> None:
     """Those of `consume` in the table, those of `produce` in the text."""
-    cells = " ".join(rows(section("Templates")))
+    cells = " ".join(rows(section("Format records with a template")))
     assert set(re.findall(r"`%(\w)`", cells)) == set(printer.LETTERS)
-    read = section("Templates").partition("`produce -f`")[2]
+    read = section("Format records with a template").partition("`produce -f`")[2]
     assert set(re.findall(r"`%(\w)", read)) == set(parser.LETTERS)
 
 
@@ -46,7 +46,9 @@ def test_fields() -> None:
     [
         place
         for cell in re.findall(
-            r"^\| (`.*?) \|.*|^(An `@`.*)", section("Places in a log"), re.MULTILINE
+            r"^\| (`.*?) \|.*|^((?:An `@`|To read a range).*)",
+            section("Positions in a log"),
+            re.MULTILINE,
         )
         for place in re.findall(r"`([^` ]+[^` @])`", "".join(cell))
     ],

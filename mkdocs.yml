@@ -70,11 +70,9 @@ plugins:
             docstring_options: {warn_unknown_params: false, warn_missing_types: false, returns_multiple_items: false, returns_named_value: false}
             filters: ["!^_"]
             group_by_category: true
-            inherited_members: true
             members_order: source
             merge_init_into_class: true
             separate_signature: true
-            show_bases: true
             show_if_no_docstring: true
             show_labels: true
             show_root_full_path: false

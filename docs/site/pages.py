@@ -11,9 +11,11 @@ The pages are written to be read in the repository, and these hooks adapt them:
 
 from __future__ import annotations
 
+import json
 import posixpath
 import re
 from collections.abc import Iterator
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +23,8 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
+
+import streamlog.client.sync
 
 ROOT = Path(__file__).parents[2]
 HOME = "README.md"
@@ -30,13 +34,20 @@ STYLE = "docs/site/style.css"
 MERMAID = "var/mermaid/mermaid.min.js"
 """The script that draws diagrams. Without it, the site shows their source text."""
 PICTURES = (".png", ".jpg", ".svg")
+SEARCH_BOOSTS = {
+    "docs/adr/": 0.3,
+    "docs/reference/grpc-api": 0.3,
+    "docs/reference/python-api-blocking": 0.3,
+    "docs/developers/": 2,
+    "docs/operators/": 2,
+}
+"""Weights by the start of a path, which put the guides first in search results."""
 
 FENCE = re.compile(r"(^ *```.*?^ *```[^\n]*$)", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"(?<=\]\()(?![a-z]+:|#)([^)\s#]+)(#[^)\s]*)?(?=\))")
 ROW = re.compile(r"^(?:\||-) \[([^\]]+)\]\(([^)#]+)\)", re.MULTILINE)
 ITEM = re.compile(r"( *)(?:[-*]|\d+\.) +")
 API_NAME = re.compile(r"`((?:sync\.)?[A-Z]\w+)`")
-
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -79,9 +90,12 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 def on_page_markdown(markdown: str, page: Page, files: Files, **_: Any) -> str:
     """Adapt the links, lists and tables of a page to the site."""
     path = page.file.src_uri
-    if path.removesuffix(".md") != path and (ROOT / path.removesuffix(".md")).is_file():
+    for prefix, boost in SEARCH_BOOSTS.items():
+        if path.startswith(prefix):
+            page.meta["search"] = {"boost": boost}
+    if (ROOT / path.removesuffix(".md")).is_file():
         page.meta["search"] = {"exclude": True}  # Source code would drown the manual.
-    if path == HOME:
+    if path in (HOME, INDEX):
         page.meta["hide"] = ["navigation"]
     if path == API:
         markdown = _with_api_links(markdown)
@@ -186,9 +200,18 @@ def _api_pages() -> Iterator[tuple[str, str, str]]:
         if names := API_NAME.findall(" ".join(first_cells)):
             slug = re.sub(r"\W+", "-", title.lower())
             introduction = text.partition("\n|")[0]
-            classes = "".join(f"::: streamlog.client.{name}\n\n" for name in names)
+            classes = "".join(map(_api_directive, names))
             path = API.replace(".md", f"-{slug}.md")
             yield title, path, f"# Python API: {title}\n{introduction}\n{classes}"
+
+
+def _api_directive(name: str) -> str:
+    """Return the block that makes mkdocstrings document a class."""
+    is_error = issubclass(attrgetter(name)(streamlog.client), BaseException)
+    # Only the bases of exceptions are public. Inherited members would repeat for each exception.
+    options = {"show_bases": is_error, "inherited_members": not is_error}
+    options |= {"heading": name, "toc_label": name}
+    return f"::: streamlog.client.{name}\n    options: {json.dumps(options)}\n\n"
 
 
 def _with_api_links(markdown: str) -> str:

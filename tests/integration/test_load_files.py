@@ -25,12 +25,12 @@ def test_every_command_of_the_tutorial(shell, bootstrap):
         for each in client.admin().list_topics():
             client.admin().delete_topic(each.name)
     commands = [step[1:] for step in steps(PAGE.read_text()) if step[0] == "console"]
-    assert len(commands) > 10
-    for first, rest in commands:
-        continued = "".join(re.findall(r"(?m)^> (.*\n)", rest))
-        expected = "" if continued else rest
-        code, output, _ = shell.sh(f"{{ {first}\n{continued}}} 2>&1")
-        assert looks_like(output, expected), f"{first}\n{output}"
+    assert len(commands) > 8
+    for name, text in re.findall(r"as `(\S+)`:\n\n```\w+\n(.*?)```", PAGE.read_text(), re.DOTALL):
+        Path(name).write_text(text)
+    for command, expected in commands:
+        code, output, _ = shell.sh(f"{{ {command}\n}} 2>&1")
+        assert looks_like(output, expected), f"{command}\n{output}"
         assert code == ("error:" in expected)
 
 

@@ -73,7 +73,6 @@ plugins:
             members_order: source
             merge_init_into_class: true
             separate_signature: true
-            show_if_no_docstring: true
             show_labels: true
             show_root_full_path: false
             show_root_heading: true

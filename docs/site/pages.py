@@ -15,6 +15,7 @@ import json
 import posixpath
 import re
 from collections.abc import Iterator
+from enum import Enum
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -169,7 +170,7 @@ def _navigation() -> list[Any]:
             if page not in listed:
                 listed.add(page)
                 below = _pages_below(page)
-                entries.append({title: [{"Overview": page}, *below] if below else page})
+                entries.append({title: [page, *below] if below else page})
         if entries:
             navigation.append({section: entries})
     return navigation
@@ -207,10 +208,11 @@ def _api_pages() -> Iterator[tuple[str, str, str]]:
 
 def _api_directive(name: str) -> str:
     """Return the block that makes mkdocstrings document a class."""
-    is_error = issubclass(attrgetter(name)(streamlog.client), BaseException)
+    kind = attrgetter(name)(streamlog.client)
+    is_error = issubclass(kind, BaseException)
     # Only the bases of exceptions are public. Inherited members would repeat for each exception.
     options = {"show_bases": is_error, "inherited_members": not is_error}
-    options |= {"heading": name, "toc_label": name}
+    options |= {"heading": name, "toc_label": name, "show_if_no_docstring": issubclass(kind, Enum)}
     return f"::: streamlog.client.{name}\n    options: {json.dumps(options)}\n\n"
 
 

@@ -8,6 +8,7 @@ all of their exceptions, as long as no other code replaces its hooks.
 import ast
 
 from tests.architecture.test_purity import NODE_PACKAGES, ROOT, modules, name_of
+from tests.support.source import tree_of
 
 SOURCES = [
     *modules((*NODE_PACKAGES, "streamlog/adapters")),
@@ -48,7 +49,7 @@ EXEMPT = {
 
 def is_unwatched(node):
     if isinstance(node, ast.Call):
-        called = ast.unparse(node.func).rpartition(".")[2]
+        called = getattr(node.func, "attr", None) or getattr(node.func, "id", None)
         return called in STARTS_A_TASK or any(k.arg == "handles_defects" for k in node.keywords)
     return isinstance(node, ast.Attribute) and node.attr in REPLACES_A_HOOK
 
@@ -67,7 +68,7 @@ def test_every_task_is_watched_or_listed_with_its_reason():
     found = {
         f"{name_of(path)}:{function}"
         for path in SOURCES
-        for function in unwatched_in(ast.parse(path.read_text()))
+        for function in unwatched_in(tree_of(path))
     }
     assert sorted(found - set(EXEMPT)) == [], "use start_background or a TaskOwner"
 

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.source import tree_of
+
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "reference" / "log-events.md"
 LOGGERS = {"_LOG", "_log", "logger", "LOG", "log"}
@@ -53,7 +55,7 @@ def logged() -> dict[str, set[str]]:
     """Levels by event."""
     found: dict[str, set[str]] = {}
     for path in SOURCES:
-        for level, call in log_calls(ast.parse(path.read_text())):
+        for level, call in log_calls(tree_of(path)):
             event = call.args[0] if call.args else None
             if isinstance(event, ast.Constant):
                 found.setdefault(str(event.value), set()).add(level)
@@ -78,7 +80,7 @@ def test_every_event_is_documented_with_its_level() -> None:
 def test_an_event_is_a_name_with_values(path: Path) -> None:
     """The message is a name in snake case, never a sentence with values in it; values go by names
     that nothing else has."""
-    for _, call in log_calls(ast.parse(path.read_text())):
+    for _, call in log_calls(tree_of(path)):
         where = f"line {call.lineno}"
         assert len(call.args) == 1, f"{where}: values belong into extra"
         event = call.args[0]

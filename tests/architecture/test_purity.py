@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.source import nodes_of, tree_of
+
 ROOT = Path(__file__).parents[2]
 
 PURE_PACKAGES = (
@@ -106,16 +108,16 @@ def name_of(path: Path) -> str:
 )
 def test_pure_packages_import_no_world(path: Path) -> None:
     """Nothing pure can even name a clock, a file, a loop or a logger."""
-    tree = ast.parse(path.read_text())
+    tree = tree_of(path)
     assert sorted(set(imported(tree)) & (WORLD | ONLY_IN_NODES)) == []
 
 
 @pytest.mark.parametrize("path", SIMULATED, ids=name_of)
 def test_node_code_uses_ports(path: Path) -> None:
     """Threads, executors, files, sockets, clocks and randomness exist behind the ports only."""
-    tree = ast.parse(path.read_text())
+    tree = tree_of(path)
     assert sorted(set(imported(tree)) & WORLD) == []
-    for node in ast.walk(tree):
+    for node in nodes_of(path):
         if isinstance(node, ast.Call):
             function = node.func
             if isinstance(function, ast.Name):
@@ -127,7 +129,7 @@ def test_node_code_uses_ports(path: Path) -> None:
 @pytest.mark.parametrize("path", SIMULATED, ids=name_of)
 def test_node_code_never_iterates_a_set(path: Path) -> None:
     """The order of a set is not the same in the next run: sort it, or use a dict."""
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in nodes_of(path):
         loops = [node.iter] if isinstance(node, ast.For | ast.comprehension) else []
         for iterable in loops:
             is_set = isinstance(iterable, ast.Set | ast.SetComp) or (

@@ -14,6 +14,7 @@ from streamlog import client
 from streamlog.cli.documentation import leaves
 from streamlog.cli.main import build
 from streamlog.client import sync
+from tests.support.source import nodes_of
 
 ROOT = Path(__file__).parents[2]
 PAGE = re.compile(
@@ -34,11 +35,10 @@ def test_messages_name_no_file_of_the_repository() -> None:
     """Errors, log events, metrics, help of options: every text that is no docstring."""
     named = []
     for path in SHOWN:
-        tree = ast.parse(path.read_text())
-        docstrings = {id(node.value) for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+        docstrings = {id(node.value) for node in nodes_of(path) if isinstance(node, ast.Expr)}
         named += [
             f"{path.relative_to(ROOT)}:{node.lineno}: {node.value}"
-            for node in ast.walk(tree)
+            for node in nodes_of(path)
             if isinstance(node, ast.Constant)
             and isinstance(node.value, str)
             and id(node) not in docstrings

@@ -12,6 +12,7 @@ from streamlog.client.errors import from_wire
 from streamlog.model.error_documentation import CODE_NAMES, render
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import to_proto
+from tests.support.source import tree_of
 
 ROOT = Path(__file__).parents[4]
 PAGE = ROOT / "docs" / "reference" / "errors.md"
@@ -65,18 +66,17 @@ def test_the_page_is_what_the_table_says() -> None:
 
 def test_every_reason_in_the_code_is_in_the_table_and_the_other_way_round() -> None:
     """A name that the table lacks would fail only when it is raised; one nobody raises misleads."""
-    used = {
-        name for path in NODE_SOURCES for name in reasons_named(ast.parse(path.read_text()))
-    } - {"name", "info"}
+    used = {name for path in NODE_SOURCES for name in reasons_named(tree_of(path))} - {
+        "name",
+        "info",
+    }
     assert used == set(Reason.__members__)
 
 
 def test_documented_metadata_is_what_the_code_gives() -> None:
     """No key that the page lacks, no key on the page that no error carries."""
     given = {
-        pair
-        for path in (*NODE_SOURCES, *GROUP_SOURCES)
-        for pair in metadata_given(ast.parse(path.read_text()))
+        pair for path in (*NODE_SOURCES, *GROUP_SOURCES) for pair in metadata_given(tree_of(path))
     }
     assert given == {(reason.name, key) for reason in Reason for key in reason.info.metadata}
 

@@ -51,11 +51,11 @@ class _Watched:
     member: Member
     heard_ms: float
     progressed_ms: float
-    asked_ms: dict[TopicPartition, float]
+    revoked_ms: dict[TopicPartition, float]
     """When the member was asked to release each partition that is being revoked."""
     awaited_ms: float
     """When its classic group began to wait for the member, if it is waiting."""
-    named_ms: float = float("-inf")
+    reported_ms: float = float("-inf")
     """When `Deadlines.due` last reported the member as expired."""
     scheduled_ms: float = float("inf")
     """The time of the member's valid heap entry."""
@@ -64,13 +64,15 @@ class _Watched:
         """Return the member's earliest deadline and its cause."""
         info = self.member.info
         first = (self.heard_ms + info.session_timeout_ms, ExpiryCause.SESSION)
-        if self.asked_ms or self.member.awaited:
-            asked = min(self.asked_ms.values(), default=self.awaited_ms) + info.rebalance_timeout_ms
+        if self.revoked_ms or self.member.awaited:
+            asked = (
+                min(self.revoked_ms.values(), default=self.awaited_ms) + info.rebalance_timeout_ms
+            )
             first = min(first, (asked, ExpiryCause.REBALANCE), key=lambda each: each[0])
         if no_progress_ms is not None and self.member.owned:
             stuck = self.progressed_ms + no_progress_ms
             first = min(first, (stuck, ExpiryCause.NO_PROGRESS), key=lambda each: each[0])
-        return max(first[0], self.named_ms + RETRY_MS), first[1]
+        return max(first[0], self.reported_ms + RETRY_MS), first[1]
 
 
 @dataclass(slots=True)
@@ -151,7 +153,7 @@ class Deadlines:
             if due_ms <= now_ms:
                 epoch = watched.member.epoch
                 found.append(ExpireMember(key[0], key[1], epoch, cause, wall_ms))
-                watched.named_ms = now_ms
+                watched.reported_ms = now_ms
             self._schedule(key, watched)
         return found
 
@@ -215,16 +217,16 @@ class Deadlines:
             key = (name, member_id)
             watched = self._members.get(key)
             if watched is None:
-                asked_ms = dict.fromkeys(member.revoking, now_ms)
-                watched = self._members[key] = _Watched(member, now_ms, now_ms, asked_ms, now_ms)
+                revoked_ms = dict.fromkeys(member.revoking, now_ms)
+                watched = self._members[key] = _Watched(member, now_ms, now_ms, revoked_ms, now_ms)
             else:
                 if not watched.member.owned:
                     watched.progressed_ms = now_ms
                 if not watched.member.awaited or watched.member.epoch != member.epoch:
                     watched.awaited_ms = now_ms
                 # A new epoch means that the member has completed all earlier revocations.
-                known = watched.asked_ms if watched.member.epoch == member.epoch else {}
-                watched.asked_ms = {p: known.get(p, now_ms) for p in member.revoking}
+                known = watched.revoked_ms if watched.member.epoch == member.epoch else {}
+                watched.revoked_ms = {p: known.get(p, now_ms) for p in member.revoking}
                 watched.member = member
             self._schedule(key, watched)
 

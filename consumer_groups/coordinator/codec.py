@@ -71,7 +71,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
             f" reads {SNAPSHOT_FORMAT_VERSION}; was the node downgraded?"
         )
     try:
-        groups = [_with_owners(group_from_proto(group)) for group in message.groups]
+        groups = [_with_derived_fields(group_from_proto(group)) for group in message.groups]
     except ValueError as error:
         raise UnreadableGroups(f"a snapshot of groups is not understood: {error}") from error
     holdings: dict[str, Holding] = {}
@@ -89,7 +89,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
     )
 
 
-def _with_owners(group: Group) -> Group:
+def _with_derived_fields(group: Group) -> Group:
     """Return the group with its derived fields, which a snapshot does not store, filled in."""
     members = group.members
     return replace(

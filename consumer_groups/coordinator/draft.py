@@ -62,7 +62,7 @@ class Draft:
         """The members whose assignment this decision has changed."""
         self._candidates: dict[MemberId, None] = {}
         """The members that may have a partition to be granted or revoked."""
-        self._losers: dict[MemberId, None] = {}
+        self._fenced_members: dict[MemberId, None] = {}
         """The members that lost partitions to fencing, without a revocation."""
         self._freed: list[TopicPartition] = []
 
@@ -104,7 +104,7 @@ class Draft:
             case PartitionsFenced():
                 for partition in record.partitions:
                     if partition in group.owners:
-                        self._losers[group.owners[partition]] = None
+                        self._fenced_members[group.owners[partition]] = None
                 self._freed += record.partitions
             case TargetAssigned():
                 self._candidates.update(dict.fromkeys(c.member_id for c in record.changes))
@@ -170,7 +170,7 @@ class Draft:
             wanting = group.wanted_by.get(partition)
             if wanting is not None:
                 self._candidates[wanting] = None
-        self._candidates.update(self._losers)
+        self._candidates.update(self._fenced_members)
         changes = [
             change
             for member_id in self._candidates
@@ -189,19 +189,19 @@ class Draft:
         if member.revoking:
             return None
         free = tuple(p for p in member.target if p not in group.owners)
-        if free or member.epoch == NO_EPOCH or member_id in self._losers:
+        if free or member.epoch == NO_EPOCH or member_id in self._fenced_members:
             return MemberReconciled(member_id, group.target_epoch, granted=free)
         return None
 
     def changed(self, but: MemberId = NOBODY) -> Changed:
         """Return the notifications to send. They omit the member `but`, which gets the response."""
-        told = {**self._touched, **self._losers}
+        notified = {**self._touched, **self._fenced_members}
         return Changed(
             self.group.name,
             self.group.epoch,
             tuple(
                 assignment_of(self.group, member_id)
-                for member_id in sorted(told)
+                for member_id in sorted(notified)
                 if member_id != but and member_id in self.group.members
             ),
             tuple(sorted(self.removed)),

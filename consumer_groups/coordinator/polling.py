@@ -69,7 +69,7 @@ def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
         _check_offers(group, member, poller)
         poller = _advanced(member, poller)
     if records or poller != before:
-        poller = _at(poller, Epoch(group.epoch + 1), command.member_epoch)
+        poller = _at_epoch(poller, Epoch(group.epoch + 1), command.member_epoch)
         records.append(MemberPolled(name, member_id, poller))
     settled = member.stable and not poller.offered and not poller.withdrawn
     assigned = tuple(sorted((*poller.offered, *poller.taken)))
@@ -108,8 +108,8 @@ def _reported(poller: Poller, command: Poll) -> Poller:
         return poller if poller.away else Poller(poller.subscription, away=True)
     if epoch == NO_EPOCH:
         # This may be a delayed duplicate of an earlier request, so the member may still be reading.
-        told = (*poller.offered, *poller.taken, *poller.withdrawn)
-        return Poller(command.subscription, withdrawn=dict.fromkeys(told, _NEXT))
+        sent = (*poller.offered, *poller.taken, *poller.withdrawn)
+        return Poller(command.subscription, withdrawn=dict.fromkeys(sent, _NEXT))
     offered, taken, since = dict(poller.offered), dict(poller.taken), dict(poller.since)
     if owned is not None:
         for partition, changed in poller.offered.items():
@@ -160,7 +160,7 @@ def _advanced(member: Member, poller: Poller) -> Poller:
     return replace(poller, offered={**poller.offered, **new}, since={**poller.since, **new})
 
 
-def _at(poller: Poller, epoch: Epoch, shown: Epoch) -> Poller:
+def _at_epoch(poller: Poller, epoch: Epoch, shown: Epoch) -> Poller:
     """Return the poller's state at its new epoch, with every `_NEXT` replaced by that epoch.
 
     `shown` is the epoch that the member sent, and becomes the oldest valid one. It is 0 if the

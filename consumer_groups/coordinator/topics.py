@@ -69,7 +69,7 @@ def resolve(draft: Draft, catalog: TopicCatalog) -> bool:
     """
     check_catalog(draft.group, catalog)
     if not draft.group.younger_from and catalog.next_serial:
-        began = _began(draft.group, catalog)
+        began = _inferred_younger_from(draft.group, catalog)
         draft.emit(GroupCreated(draft.group.name, draft.group.epoch, 0, began))
     group = draft.group
     names, patterns = _wanted(group)
@@ -150,7 +150,7 @@ def _matching(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
     )
 
 
-def _began(group: Group, catalog: TopicCatalog) -> PartitionSerial:
+def _inferred_younger_from(group: Group, catalog: TopicCatalog) -> PartitionSerial:
     """Return `younger_from` for a group that an older version created without it.
 
     Partitions that were added since the group last resolved its topics are certainly newer than the

@@ -110,7 +110,7 @@ class EntrySender:
         group = self._group
         end = group.log.end.end
         try:
-            if self._is_copied_to(effect):
+            if self._is_lagging_learner(effect):
                 frames = None
             else:
                 frames = group.log.read_nowait(effect.previous.end, end, effect.max_bytes)
@@ -128,7 +128,7 @@ class EntrySender:
         else:
             self._send(effect, node_id, frames)
 
-    def _is_copied_to(self, effect: SendEntries) -> bool:
+    def _is_lagging_learner(self, effect: SendEntries) -> bool:
         """Return whether the peer is a learner that lacks more than the most recent entries."""
         if self._recent and effect.previous.end >= self._recent[0][0]:
             return False
@@ -143,7 +143,7 @@ class EntrySender:
                 if not group.leads(term):
                     return
                 frames = await group.log.read(effect.previous.end, end, effect.max_bytes)
-            if self._is_copied_to(effect):
+            if self._is_lagging_learner(effect):
                 await group.node.copy_rate.take(len(frames))
         except OffsetOutOfRange:
             if group.leads(term):

@@ -23,7 +23,7 @@ from replication.raft.messages import AppendEntries
 from replication.transport.messages import LedGroup
 from replication.types import NodeId, ReplicaId, Term
 
-_PLACE_STEP = 0.3
+_RANK_STEP = 0.3
 
 
 class Following:
@@ -58,12 +58,12 @@ class Following:
     def started(self, delay_ms: float) -> None:
         """Set the first deadline of a replica that has just started, delayed by `delay_ms`."""
         delay = delay_ms / self._group.node.settings.election_timeout_ms
-        self._due(delay + 0.3, delay + 0.6, self._place(None))
+        self._set_deadline(delay + 0.3, delay + 0.6, self._rank(None))
 
     def became_voter(self) -> None:
         """Set a deadline for a new voter, unless it has one or heartbeats cover the group."""
         if self._node is None and self._group.group_id not in self._group.node.elections:
-            self._due(1.0, 1.5)
+            self._set_deadline(1.0, 1.5)
 
     def role_changed(self) -> None:
         """Update the deadline after a change of the role, the term or the leader."""
@@ -75,12 +75,12 @@ class Following:
         if group.role is Role.LEADER:
             group.node.elections.cancel(group.group_id)
         elif group.role is not Role.FOLLOWER:
-            self._due(0.4, 0.8)
+            self._set_deadline(0.4, 0.8)
         elif group.leader_replica is None:
-            self._due(0.5, 1.0)
+            self._set_deadline(0.5, 1.0)
         elif self._node is None:
             self._heard_ms = group.node.clock.monotonic_ms()
-            self._due(1.0, 1.5)
+            self._set_deadline(1.0, 1.5)
 
     def campaigned(self) -> None:
         """Set the next deadline after an election has started.
@@ -89,7 +89,7 @@ class Following:
         """
         group = self._group
         if group.role in {Role.PRE_CANDIDATE, Role.CANDIDATE}:
-            self._due(0.4, 0.8)
+            self._set_deadline(0.4, 0.8)
 
     def agreed(self, node_id: NodeId, led: LedGroup) -> bool:
         """Rely on the heartbeats of `node_id` from now on, and cancel the deadline.
@@ -124,14 +124,14 @@ class Following:
         """
         self._node = None
         self._heard_ms = float("-inf")
-        self._due(0.05, 0.15, self._place(self._group.leader_replica))
+        self._set_deadline(0.05, 0.15, self._rank(self._group.leader_replica))
 
     def dropped(self) -> None:
         """Schedule an election, because the leader's node reports that it no longer leads the
         group.
         """
         self._node = None
-        self._due(0.5, 1.0)
+        self._set_deadline(0.5, 1.0)
 
     def stop(self) -> None:
         """Stop following the leader, and cancel the deadline."""
@@ -146,18 +146,18 @@ class Following:
         if node_id is not None:
             self._group.node.liveness.unfollow(self._group.group_id, node_id)
 
-    def _due(self, low: float, high: float, place: int = 0) -> None:
+    def _set_deadline(self, low: float, high: float, rank: int = 0) -> None:
         group = self._group
         node = group.node
         # A configuration that removes this replica may be reverted until it is committed.
         if not group.membership.is_voter(group.replica_id) and group.core.membership_committed:
             node.elections.cancel(group.group_id)
             return
-        timeouts = low + (high - low) * node.random.random() + place * _PLACE_STEP
+        timeouts = low + (high - low) * node.random.random() + rank * _RANK_STEP
         due_ms = node.clock.monotonic_ms() + timeouts * node.settings.election_timeout_ms
         node.elections.set(group.group_id, due_ms)
 
-    def _place(self, lost: ReplicaId | None) -> int:
+    def _rank(self, lost: ReplicaId | None) -> int:
         """Return this voter's rank: 0 for the voter that campaigns first, 1 for the next, and so
         on.
         """

@@ -36,11 +36,11 @@ def plan_recovery(
         quiet_ms: How much longer this node must run before it knows which nodes are live. It is 0
             or less if the node has run long enough.
     """
-    reason = _unfit(group, survivors)
+    reason = _log_refusal(group, survivors)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason)
     end = group.core.end
-    reason = _contradiction(group, lost, live_nodes, quiet_ms)
+    reason = _liveness_refusal(group, lost, live_nodes, quiet_ms)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason, end)
     heard_term, heard_end = group.heard_commit or (group.term, Offset(0))
@@ -58,7 +58,7 @@ def plan_recovery(
     )
 
 
-def _unfit(group: Group, survivors: Sequence[ReplicaId]) -> str | None:
+def _log_refusal(group: Group, survivors: Sequence[ReplicaId]) -> str | None:
     """Return why the group cannot continue from the local log, or None if it can."""
     if group.failed is not None:
         return f"its replica stopped: {group.failed}"
@@ -67,7 +67,7 @@ def _unfit(group: Group, survivors: Sequence[ReplicaId]) -> str | None:
     return group.core.force_refusal(survivors)
 
 
-def _contradiction(
+def _liveness_refusal(
     group: Group,
     lost: Container[ReplicaId],
     live_nodes: Container[NodeId],

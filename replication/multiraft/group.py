@@ -306,7 +306,9 @@ class Group(ReplicaDriver):
             self._requests.transferred()
         self.following.role_changed()
         leader = self.leader
-        self._note(lambda observer: observer.role_changed(effect.role, effect.term, leader))
+        self._queue_notification(
+            lambda observer: observer.role_changed(effect.role, effect.term, leader)
+        )
 
     def _stepped_down(self, term: Term) -> None:
         self.established = False
@@ -443,7 +445,7 @@ class Group(ReplicaDriver):
     def log_installed(self) -> None:
         """Notify the core and the observers that a durable copy has replaced the log."""
         self.node.counters.installs_received += 1
-        self._note(lambda observer: observer.log_replaced())
+        self._queue_notification(lambda observer: observer.log_replaced())
         log = self.log
         # A forced recovery may have lost entries that were committed here.
         self.commit_end = min(self.commit_end, log.end.end)
@@ -477,6 +479,6 @@ class Group(ReplicaDriver):
         failure = None if error is None else self._failure()
         self._fail_waiting(lambda: failure or LeadershipLost(self.group_id, term))
         self._requests.fail_establishing(failure or LeadershipLost(self.group_id, term))
-        self._note(lambda observer: observer.role_changed(Role.FOLLOWER, term, None))
-        if not self._telling:
-            self._tell()
+        self._queue_notification(lambda observer: observer.role_changed(Role.FOLLOWER, term, None))
+        if not self._notifying:
+            self._notify_observers()

@@ -211,7 +211,7 @@ class MultiRaft:
 
     async def stop(self) -> None:
         self._running = False
-        self._fall_silent(None)
+        self._stop_groups(None)
         await self._peers.stop()
         await self._tasks.stop()
 
@@ -426,7 +426,7 @@ class MultiRaft:
         elif self._on_failed is not None:
             self._on_failed(failure)
 
-    def _fall_silent(self, error: Exception | None) -> None:
+    def _stop_groups(self, error: Exception | None) -> None:
         self._liveness.stop()
         self._node.elections.stop()
         self._node.commit_rounds.stop()
@@ -451,7 +451,7 @@ class MultiRaft:
         failure = (
             error if isinstance(error, ReplicationError) else StorageFailed("disk", str(error))
         )
-        self._fall_silent(failure)
+        self._stop_groups(failure)
         if self._on_failed is not None:
             self._on_failed(error)
 
@@ -505,8 +505,8 @@ class MultiRaft:
 
     def _send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
         sent_ms, durable_lsn = int(self._clock.elapsed_ms()), self._store.durable_lsn
-        told = replace(heartbeat, sent_ms=sent_ms, durable_lsn=durable_lsn)
-        self._peers.send_heartbeat(node_id, told)
+        stamped = replace(heartbeat, sent_ms=sent_ms, durable_lsn=durable_lsn)
+        self._peers.send_heartbeat(node_id, stamped)
 
     # -- PeerHandler ---------------------------------------------------------------------------
 
@@ -516,7 +516,7 @@ class MultiRaft:
             dict.fromkeys(d for directories in dict.fromkeys(known.values()) for d in directories)
         )
 
-    def reminded(self, heard: HeardJournal) -> str | None:
+    def check_own_journal(self, heard: HeardJournal) -> str | None:
         """Check a peer's record of this node's journal position, and stop if the data is outdated.
 
         If an earlier process of this node got further than the position from which this process

@@ -52,7 +52,7 @@ class _Refused(Exception):
     """The copy cannot be accepted. The message is returned to the sender."""
 
 
-class _BrokeOff(_Refused):
+class _Interrupted(_Refused):
     """The sender ended the stream before the copy was complete."""
 
 
@@ -175,13 +175,13 @@ class InstallReceiver:
                 if chunk.last:
                     break
                 await bulk.send(_progress(begin, group, received))
-            _check_still(group, begin)
+            _check_may_replace(group, begin)
         except BaseException as failure:
             if not self._keep(group, begin, installer, incoming, failure):
                 await installer.abort()
             raise
         incoming.finishing = True
-        await self._put_in_place(group, installer)
+        await self._replace_log(group, installer)
         await bulk.send(_progress(begin, group, received, done=True))
 
     def _keep(
@@ -195,13 +195,13 @@ class InstallReceiver:
         """Start installing the received part of an interrupted copy. Return False if it is
         unusable.
         """
-        broke_off = isinstance(failure, (CallFailed, _BrokeOff, asyncio.CancelledError))
-        if not broke_off or not _may_keep(group, begin, installer):
+        interrupted = isinstance(failure, (CallFailed, _Interrupted, asyncio.CancelledError))
+        if not interrupted or not _may_keep(group, begin, installer):
             return False
 
         async def work() -> None:
             try:
-                await self._put_in_place(group, installer)
+                await self._replace_log(group, installer)
             except ReplicationError:
                 pass  # The storage failed and reports that itself.
             else:
@@ -219,7 +219,7 @@ class InstallReceiver:
         del self._incoming[group.group_id]
 
     @staticmethod
-    async def _put_in_place(group: Group, installer: LogInstaller) -> None:
+    async def _replace_log(group: Group, installer: LogInstaller) -> None:
         await installer.finish()
         group.log_installed()
 
@@ -231,17 +231,17 @@ def _admit(group: Group, node_id: NodeId, begin: InstallBegin) -> None:
     if begin.term < group.term or not group.accepts_from(begin.sender, node_id):
         raise _Refused(f"term {begin.term} is over")
     group.step(LeaderHeard(begin.sender, begin.term))
-    _check_still(group, begin)
+    _check_may_replace(group, begin)
 
 
-def _check_still(group: Group, begin: InstallBegin) -> None:
+def _check_may_replace(group: Group, begin: InstallBegin) -> None:
     log = group.log
     if group.failed is not None or group.role is not Role.FOLLOWER or group.term != begin.term:
         raise _Refused(f"the replica is in term {group.term}")
     if log.lost:
         raise _Refused(f"replica {group.replica_id} is lost: a new one must take its place")
     damaged = log.needs_install or group.core.needs_install
-    if begin.unconfirmed and (damaged or _may_go_on(log, begin)):
+    if begin.unconfirmed and (damaged or _may_match_beyond_copy(log, begin)):
         raise _Refused("more may be committed than the copy has, and acknowledged here")
     if damaged:
         return
@@ -265,7 +265,7 @@ def _may_keep(group: Group, begin: InstallBegin, installer: LogInstaller) -> boo
     return fit and not damaged and end > behind
 
 
-def _may_go_on(log: ReplicaLog, begin: InstallBegin) -> bool:
+def _may_match_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
     """Return whether the log extends beyond the copy with entries that the leader may also have.
 
     The leader cannot have them if the logs already diverge at the copy's start.
@@ -280,7 +280,7 @@ async def _chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChunk:
     chunk = await bulk.receive()
     if not isinstance(chunk, InstallChunk) or chunk.install_id != begin.install_id:
         if chunk is None:
-            raise _BrokeOff("the copy broke off")
+            raise _Interrupted("the copy broke off")
         raise _Refused("the stream carries another copy")
     return chunk
 

@@ -119,8 +119,8 @@ class ReplicaDriver(ABC):
         self._events: list[tuple[Event, Frames]] = []
         self._stepping = False
         self._observers: list[GroupObserver] = []
-        self._news: list[Callable[[GroupObserver], None]] = []
-        self._telling = False
+        self._notifications: list[Callable[[GroupObserver], None]] = []
+        self._notifying = False
 
     # -- stepping ------------------------------------------------------------------------------
 
@@ -145,8 +145,8 @@ class ReplicaDriver(ABC):
             self.node.group_failed(self.group_id, error)
         finally:
             self._stepping = False
-        if self._news and not self._telling:
-            self._tell()
+        if self._notifications and not self._notifying:
+            self._notify_observers()
 
     def _carry_out(self, effect: Effect, event: Event, frames: Frames) -> None:
         match effect:
@@ -161,7 +161,7 @@ class ReplicaDriver(ABC):
             case CommitAdvanced():
                 self.commit_end = effect.end
                 self._commit_advanced(effect.end)
-                self._note(lambda observer: observer.committed(effect.end))
+                self._queue_notification(lambda observer: observer.committed(effect.end))
             case NotifyCommit() if self.group_id == METADATA_GROUP:
                 self.node.commit_rounds.add(self.group_id)
             case NotifyCommit():
@@ -179,12 +179,14 @@ class ReplicaDriver(ABC):
             case LeadershipEstablished():
                 self.established = True
                 self._leadership_established()
-                self._note(lambda observer: observer.leadership_established(effect.term))
+                self._queue_notification(
+                    lambda observer: observer.leadership_established(effect.term)
+                )
             case MembershipChanged():
                 self.membership = effect.membership
                 self._remember_members()
                 self._membership_changed(effect)
-                self._note(
+                self._queue_notification(
                     lambda observer: observer.membership_changed(
                         effect.membership, effect.committed
                     )
@@ -317,22 +319,22 @@ class ReplicaDriver(ABC):
         """Register an observer, which is notified of all later changes."""
         self._observers.append(observer)
 
-    def _note(self, tell: Callable[[GroupObserver], None]) -> None:
+    def _queue_notification(self, notify: Callable[[GroupObserver], None]) -> None:
         if self._observers:
-            self._news.append(tell)
+            self._notifications.append(notify)
 
-    def _tell(self) -> None:
+    def _notify_observers(self) -> None:
         """Notify the observers in order. Notifications that they cause are queued behind the
         others.
         """
-        self._telling = True
+        self._notifying = True
         try:
-            while self._news:
-                tell = self._news.pop(0)
+            while self._notifications:
+                notify = self._notifications.pop(0)
                 for observer in self._observers:
-                    tell(observer)
+                    notify(observer)
         finally:
-            self._telling = False
+            self._notifying = False
 
     # -- implemented by Group ------------------------------------------------------------------
 

@@ -99,7 +99,7 @@ def _ask(state: ReplicaState, campaign: Campaign, *, transfer: bool) -> None:
             state.send(request, campaign.own_write)
 
 
-def log_is_enough(state: ReplicaState, request: VoteRequest) -> bool:
+def log_is_up_to_date(state: ReplicaState, request: VoteRequest) -> bool:
     """Return whether the candidate's log is at least as up to date as this one (section 3.6.1).
 
     The result is False if this log needs an install, or if the candidate's log is from an outdated
@@ -114,7 +114,7 @@ def log_is_enough(state: ReplicaState, request: VoteRequest) -> bool:
 
 def answer_pre_vote(state: ReplicaState, request: VoteRequest, *, leader_live: bool) -> None:
     """Reply whether the vote would be granted, without changing the term or the vote."""
-    granted = request.term > state.term and not leader_live and log_is_enough(state, request)
+    granted = request.term > state.term and not leader_live and log_is_up_to_date(state, request)
     term = request.term if granted else state.term
     response = VoteResponse(state.replica_id, request.sender, term, granted, pre_vote=True)
     state.send(response, SENT_AT_ONCE if granted else state.hard_state_write)
@@ -127,7 +127,7 @@ def answer_vote(state: ReplicaState, request: VoteRequest) -> None:
     granted = (
         request.term == state.term
         and (state.vote == request.sender or (state.vote is None and state.leader is None))
-        and log_is_enough(state, request)
+        and log_is_up_to_date(state, request)
     )
     if granted and state.vote is None:
         state.persist(state.term, request.sender)

@@ -155,7 +155,7 @@ class Leadership:
     def _retire(self) -> None:
         """Send the final commit offset, and ask the most up-to-date voter to take over (4.2.2)."""
         self.retired = True
-        self.flow.flush_commit(last_words=True)
+        self.flow.flush_commit(stepping_down=True)
         ready = [p for p in self._voters if p is not self.own and p.state is REPLICATE]
         if ready:
             best = max(ready, key=lambda p: (p.match, -p.replica_id))

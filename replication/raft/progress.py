@@ -38,15 +38,15 @@ class PeerProgress:
 
     __slots__ = (
         "_inflight",
-        "asked",
-        "awaiting",
         "inflight_bytes",
         "install_floor",
         "match",
         "next",
+        "pending_send",
+        "probe_in_flight",
         "replica_id",
+        "sent_commit",
         "state",
-        "told",
     )
 
     def __init__(self, replica_id: ReplicaId, next_position: LogPosition) -> None:
@@ -54,11 +54,11 @@ class PeerProgress:
         self.state = PROBE
         self.match = Offset(0)
         self.next = next_position
-        self.asked: LogPosition | None = None
+        self.pending_send: LogPosition | None = None
         """The `previous` of the SendEntries that the driver has not carried out yet."""
-        self.awaiting = False
+        self.probe_in_flight = False
         """In state PROBE, whether a probe has been sent and is not answered yet."""
-        self.told = Offset(0)
+        self.sent_commit = Offset(0)
         """The commit offset that the peer will know once it has accepted everything sent to it."""
         self.install_floor: Offset | None = None
         """In state INSTALL, the commit offset at which the install may begin. None once it has
@@ -102,8 +102,8 @@ class PeerProgress:
 
     def _restart(self, state: ProgressState, position: LogPosition) -> None:
         self.state, self.next = state, position
-        self.awaiting = False
-        self.told = Offset(0)
+        self.probe_in_flight = False
+        self.sent_commit = Offset(0)
         self.install_floor = None
         self._inflight.clear()
         self.inflight_bytes = 0

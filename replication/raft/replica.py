@@ -38,7 +38,7 @@ from replication.raft.elections import (
     ask_pre_votes,
     ask_votes,
     campaign_alone,
-    log_is_enough,
+    log_is_up_to_date,
     may_campaign,
     refuse_vote,
 )
@@ -176,7 +176,7 @@ class RaftReplica(ReadableReplica):
         if leadership is not None:
             leadership.refuse_reads()
 
-    def _hear_leader(self, term: Term, leader: ReplicaId) -> bool:
+    def _accept_leader(self, term: Term, leader: ReplicaId) -> bool:
         """Follow the leader of `term` after contact from it. Return False if that term is stale."""
         state = self._state
         if term < state.term:
@@ -220,7 +220,7 @@ class RaftReplica(ReadableReplica):
             self._lead_if_won()
 
     def _leader_heard(self, event: LeaderHeard) -> None:
-        self._hear_leader(event.term, event.leader)
+        self._accept_leader(event.term, event.leader)
 
     def _higher_term_seen(self, event: HigherTermSeen) -> None:
         if event.term > self._state.term and self._state.role is not Role.FOLLOWER:
@@ -366,7 +366,7 @@ class RaftReplica(ReadableReplica):
             refuse_vote(state, request)
         else:
             if request.term > state.term:
-                vote = request.sender if log_is_enough(state, request) else None
+                vote = request.sender if log_is_up_to_date(state, request) else None
                 self._follow(request.term, None, vote)
             answer_vote(state, request)
 
@@ -393,7 +393,7 @@ class RaftReplica(ReadableReplica):
             )
             return
         if message.term > state.term or state.leader != message.sender:
-            self._hear_leader(message.term, message.sender)
+            self._accept_leader(message.term, message.sender)
         receive_entries(state, message)
 
     def _append_response(self, response: AppendEntriesResponse) -> None:
@@ -406,12 +406,12 @@ class RaftReplica(ReadableReplica):
             self._retire_if_removed(leadership)
 
     def _timeout_now(self, message: TimeoutNow) -> None:
-        if self._hear_leader(message.term, message.sender) and may_campaign(self._state):
+        if self._accept_leader(message.term, message.sender) and may_campaign(self._state):
             self._campaign = ask_votes(self._state, transfer=True)
 
     def _leadership_probe(self, probe: LeadershipProbe) -> None:
         state = self._state
-        self._hear_leader(probe.term, probe.sender)
+        self._accept_leader(probe.term, probe.sender)
         if not state.needs_install:
             state.send(
                 LeadershipEcho(state.replica_id, probe.sender, state.term, probe.context),

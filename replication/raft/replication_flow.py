@@ -22,7 +22,7 @@ class ReplicationFlow:
     an entry boundary of the leader's log. It lies below the log's start only in state INSTALL.
     """
 
-    __slots__ = ("_by_id", "_first", "_flush_asked", "_state", "peers")
+    __slots__ = ("_by_id", "_first", "_flush_requested", "_state", "peers")
 
     def __init__(self, state: ReplicaState) -> None:
         self._state = state
@@ -31,7 +31,7 @@ class ReplicationFlow:
         self._by_id: dict[ReplicaId, PeerProgress] = {}
         self.peers: tuple[PeerProgress, ...] = ()
         """All members but the leader, by replica id."""
-        self._flush_asked = False
+        self._flush_requested = False
 
     def find(self, replica_id: ReplicaId) -> PeerProgress | None:
         """Return the peer with this id, or None."""
@@ -56,7 +56,7 @@ class ReplicationFlow:
             self._pump(peer)
 
     def _pump(self, peer: PeerProgress) -> None:
-        if peer.asked is not None:
+        if peer.pending_send is not None:
             return
         state = self._state
         if peer.state is REPLICATE:
@@ -65,20 +65,20 @@ class ReplicationFlow:
                 or peer.inflight_bytes >= state.limits.inflight_bytes_max
             ):
                 return
-        elif peer.state is INSTALL or peer.awaiting:
+        elif peer.state is INSTALL or peer.probe_in_flight:
             return
         if peer.next.end < state.terms.start.end:
             self._install(peer)
             return
-        peer.asked = peer.next
+        peer.pending_send = peer.next
         state.effects.append(SendEntries(peer.replica_id, peer.next, state.limits.append_bytes_max))
 
     def entries_sent(self, event: EntriesSent) -> None:
         """Update a peer's progress after the driver has carried out a SendEntries."""
         peer = self._by_id.get(event.to)
-        if peer is None or peer.asked is None or peer.asked != event.previous:
+        if peer is None or peer.pending_send is None or peer.pending_send != event.previous:
             return
-        peer.asked = None
+        peer.pending_send = None
         if peer.state is INSTALL:
             return
         if peer.next != event.previous:
@@ -93,19 +93,19 @@ class ReplicationFlow:
         )
         nothing = last.end == event.previous.end
         if peer.state is PROBE:
-            peer.awaiting = True
+            peer.probe_in_flight = True
             if nothing:
                 self._send_empty(peer)
             return
         if nothing:
             return
         peer.sent(last, event.size_bytes)
-        peer.told = min(state.commit_end, last.end)
+        peer.sent_commit = min(state.commit_end, last.end)
         self._pump(peer)
 
     def _send_empty(self, peer: PeerProgress) -> None:
         state = self._state
-        peer.told = min(state.commit_end, peer.next.end)
+        peer.sent_commit = min(state.commit_end, peer.next.end)
         state.send(
             AppendEntries(
                 state.replica_id,
@@ -132,16 +132,16 @@ class ReplicationFlow:
             match_end=match_end,
             end=state.terms.end,
         )
-        news = peer.acknowledge(match_end)
+        advanced = peer.acknowledge(match_end)
         if peer.state is PROBE or peer.next.end < peer.match:
             point = self._position(peer.match)
             if point is None:
                 self._install(peer)
-                return news
+                return advanced
             peer.replicate(point)
             self.ask_flush()
         self._pump(peer)
-        return news
+        return advanced
 
     def refused(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
         """Handle a rejected append: probe at an earlier position, or start a snapshot install."""
@@ -170,7 +170,7 @@ class ReplicationFlow:
         `driver_forgot` means that the driver has also dropped the outstanding SendEntries.
         """
         if driver_forgot:
-            peer.asked = None
+            peer.pending_send = None
         if peer.state is INSTALL:
             return
         if peer.match or peer.state is REPLICATE:
@@ -252,27 +252,31 @@ class ReplicationFlow:
 
     def ask_flush(self) -> None:
         """Request a CommitFlush if no pending message would give some peer the commit offset."""
-        if self._flush_asked:
+        if self._flush_requested:
             return
         commit_end = self._state.commit_end
         for peer in self.peers:
-            if peer.asked is None and _behind(peer, commit_end):
-                self._flush_asked = True
+            if peer.pending_send is None and _behind(peer, commit_end):
+                self._flush_requested = True
                 self._state.effects.append(NotifyCommit())
                 return
 
-    def flush_commit(self, *, last_words: bool = False) -> None:
+    def flush_commit(self, *, stepping_down: bool = False) -> None:
         """Send the commit offset to the peers that have not been sent it.
 
-        `last_words` means that the leader is stepping down, so the driver will not carry out the
-        outstanding SendEntries.
+        If the leader is `stepping_down`, the driver will not carry out the outstanding SendEntries,
+        so those peers get the commit offset here too.
         """
-        self._flush_asked = False
+        self._flush_requested = False
         commit_end = self._state.commit_end
         for peer in self.peers:
-            if (last_words or peer.asked is None) and _behind(peer, commit_end):
+            if (stepping_down or peer.pending_send is None) and _behind(peer, commit_end):
                 self._send_empty(peer)
 
 
 def _behind(peer: PeerProgress, commit_end: Offset) -> bool:
-    return peer.state is REPLICATE and peer.told < commit_end and peer.told < peer.next.end
+    return (
+        peer.state is REPLICATE
+        and peer.sent_commit < commit_end
+        and peer.sent_commit < peer.next.end
+    )

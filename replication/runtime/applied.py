@@ -151,7 +151,7 @@ class AppliedState(Generic[State, Record]):
         self.failure = StateMachineFailed(self._group.creation.group_id, self.end, error)
         return self.failure
 
-    def _is_of_the_log(self) -> bool:
+    def _matches_new_log(self) -> bool:
         """Return whether a newly installed log contains the entries that produced the current
         state.
 
@@ -162,7 +162,7 @@ class AppliedState(Generic[State, Record]):
 
     async def _restore(self) -> None:
         """Load the newest snapshot, or the initial state if the log was never trimmed."""
-        if self._is_of_the_log():
+        if self._matches_new_log():
             self._needs_copy = self._replaced = False
             return
         generation = self._replacements

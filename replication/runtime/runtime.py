@@ -72,7 +72,7 @@ class _Outcome(Generic[Command]):
     response: object
     refusal: Exception | None
 
-    def tell(self) -> None:
+    def reply(self) -> None:
         if self.pending.answer.done():
             return
         if self.refusal is not None:
@@ -116,7 +116,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         """Create the runtime. `on_failure` is called once if the machine fails on this node."""
         self._group, self._machine, self._codec, self._clock = group, machine, codec, clock
         self._limits = limits or RuntimeLimits()
-        self._tell_failure = on_failure
+        self._on_failure = on_failure
         self._applied = AppliedState(group, machine, codec, self._limits, self._failed)
         self._applied.subscribe(self)
         self._queue: deque[_Pending[Command]] = deque()
@@ -173,7 +173,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         await asyncio.gather(*tasks, return_exceptions=True)
         self._refuse_queue(self._not_leader())
         while self._parked:
-            self._give_up(self._parked.popleft(), self._lost())
+            self._fail_batch(self._parked.popleft(), self._lost())
         self._wake_waiting()
 
     async def execute(self, command: Command, timeout_ms: float) -> object:
@@ -205,7 +205,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     def _time_out(self, pending: _Pending[Command], timeout_ms: float) -> None:
         """Fail a command that has timed out. If it is still queued, it will be skipped."""
         late = CommitTimedOut(self._group.creation.group_id, timeout_ms)
-        _Outcome(pending, None, late if pending.appended else self._not_leader()).tell()
+        _Outcome(pending, None, late if pending.appended else self._not_leader()).reply()
 
     async def read(
         self, function: Callable[[State], Answer], timeout_ms: float, *, linearizable: bool = True
@@ -262,7 +262,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self, records: Sequence[tuple[Offset, Record]], state: State, end: Offset
     ) -> None:
         del records, state, end
-        self._tell_parked()
+        self._reply_to_applied()
         self._wake_waiting()
         if self._queue:
             self._schedule_drain()
@@ -270,7 +270,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     def state_replaced(self, state: State, end: Offset) -> None:
         del state, end
         self._speculation = None
-        self._tell_parked()
+        self._reply_to_applied()
         self._wake_waiting()
 
     # The leader's side.
@@ -361,7 +361,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         except Exception as error:
             for outcome in outcomes:
                 outcome.pending.appended = False
-                _Outcome(outcome.pending, None, error).tell()
+                _Outcome(outcome.pending, None, error).reply()
             return
         invariant(proposal.base == base, "an entry went elsewhere", base=proposal.base)
         speculation.state, speculation.end = state, proposal.end
@@ -378,28 +378,28 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         if failure is None:
             batch.committed = True
             self._applied.wake()
-            self._tell_parked()
+            self._reply_to_applied()
             return
         self._parked.remove(batch)
         if self._speculation is not None and self._speculation.term == batch.proposal.term:
             self._speculation = None
-        self._give_up(batch, failure if isinstance(failure, Exception) else error)
+        self._fail_batch(batch, failure if isinstance(failure, Exception) else error)
         self._schedule_drain()
 
-    def _give_up(self, batch: _Batch[Command], error: Exception) -> None:
+    def _fail_batch(self, batch: _Batch[Command], error: Exception) -> None:
         """Fail a batch. Commands without records get NotLeader, as they certainly had no effect."""
         for outcome in batch.outcomes:
-            told = error if outcome.pending.appended else self._not_leader()
-            _Outcome(outcome.pending, None, told).tell()
+            failure = error if outcome.pending.appended else self._not_leader()
+            _Outcome(outcome.pending, None, failure).reply()
 
-    def _tell_parked(self) -> None:
+    def _reply_to_applied(self) -> None:
         while self._parked:
             batch = self._parked[0]
             if not batch.committed or self._applied.end < batch.proposal.end:
                 return
             self._parked.popleft()
             for outcome in batch.outcomes:
-                outcome.tell()
+                outcome.reply()
             if self._queue:
                 self._schedule_drain()
 
@@ -415,7 +415,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         del self._confirmations[task]
         if task.cancelled():  # The runtime is stopping, and the task has not replied.
             for outcome in outcomes:
-                _Outcome(outcome.pending, None, self._not_leader()).tell()
+                _Outcome(outcome.pending, None, self._not_leader()).reply()
 
     async def _confirmed(self, term: Term, seen: Offset, outcomes: list[_Outcome[Command]]) -> None:
         failure: Exception | None = None
@@ -435,9 +435,9 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             failure = error
         for outcome in outcomes:
             if failure is None:
-                outcome.tell()
+                outcome.reply()
             else:
-                _Outcome(outcome.pending, None, failure).tell()
+                _Outcome(outcome.pending, None, failure).reply()
 
     # Waiting and failing.
 
@@ -468,14 +468,14 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._speculation = None
         self._refuse_queue(failure)
         while self._parked:
-            self._give_up(self._parked.popleft(), self._lost())
+            self._fail_batch(self._parked.popleft(), self._lost())
         self._wake_waiting()
-        if self._tell_failure is not None:
-            self._tell_failure(failure)
+        if self._on_failure is not None:
+            self._on_failure(failure)
 
     def _refuse_queue(self, error: Exception) -> None:
         while self._queue:
-            _Outcome(self._queue.popleft(), None, error).tell()
+            _Outcome(self._queue.popleft(), None, error).reply()
 
     def _check_running(self) -> None:
         if self._applied.failure is not None:

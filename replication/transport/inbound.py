@@ -223,7 +223,7 @@ class InboundStreams:
                 f"node {node_id} is heard from another process: two run on one data directory, or "
                 "on a copy of it"
             )
-        reason = reason or self._handler.reminded(heard_in(hello))
+        reason = reason or self._handler.check_own_journal(heard_in(hello))
         if reason is not None:
             self._handler.peer_refused(node_id, reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)

@@ -101,7 +101,7 @@ class PeerLink:
 
     async def open_bulk(self) -> BulkSender:
         """Open a stream for one snapshot install. Raises CallFailed."""
-        reached = self._reach()
+        reached = self._prepare_call()
         if reached is None:
             raise CallFailed(
                 StatusCode.UNAVAILABLE, f"the address of node {self.node_id} is not known"
@@ -118,7 +118,7 @@ class PeerLink:
 
     # -- the life of a stream ----------------------------------------------------------------
 
-    def _reach(self) -> tuple[Channel, pb.Hello] | None:
+    def _prepare_call(self) -> tuple[Channel, pb.Hello] | None:
         """Return a channel to the peer and the Hello to send, or None if its address is unknown.
 
         The Hello claims the peer as a member only at an address that the peer itself registered.
@@ -147,7 +147,7 @@ class PeerLink:
         """Run sessions one after the other, pausing between them."""
         pause_ms = self._settings.backoff_min_ms
         while not self._stopping:
-            reached = self._reach()
+            reached = self._prepare_call()
             if reached is not None:
                 channel, hello = reached
                 try:
@@ -178,7 +178,7 @@ class PeerLink:
             self.control.clear()
             self.control_up = True
             self._handler.peer_connected(self.node_id)
-            await self._converse(stream, self.control, self._control_answers(stream))
+            await self._exchange(stream, self.control, self._control_answers(stream))
         except (CallFailed, TimeoutError, wire.ProtocolError):
             pass  # The caller reconnects after a backoff.
         finally:
@@ -201,7 +201,7 @@ class PeerLink:
             self.appends.clear()
             self.appends_up = True
             self._handler.appends_connected(self.node_id)
-            await self._converse(stream, self.appends, self._append_answers(stream))
+            await self._exchange(stream, self.appends, self._append_answers(stream))
         except (CallFailed, TimeoutError, wire.ProtocolError):
             pass
         finally:
@@ -232,14 +232,13 @@ class PeerLink:
             raise CallFailed(StatusCode.UNAVAILABLE, "the peer ended the stream")
         hello = wire.parse(response, data).hello
         known = self._handler.directories_of(self.node_id)
-        reason = refusal(hello, self._identity, self.node_id, known) or self._handler.reminded(
-            heard_in(hello)
-        )
+        reason = refusal(hello, self._identity, self.node_id, known)
+        reason = reason or self._handler.check_own_journal(heard_in(hello))
         if reason is not None:
             self._handler.peer_refused(self.node_id, reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
 
-    async def _converse(
+    async def _exchange(
         self, stream: ClientStream, outbox: Outbox, answers: Awaitable[None]
     ) -> None:
         """Send the outbox's messages and receive the responses, until either direction fails."""

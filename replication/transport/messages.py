@@ -167,7 +167,7 @@ class PeerHandler(Protocol):
         """Return the journal position that the node last reported. Each Hello repeats it."""
         ...
 
-    def reminded(self, heard: HeardJournal) -> str | None:
+    def check_own_journal(self, heard: HeardJournal) -> str | None:
         """Check a peer's record of this node's journal position.
 
         Return why this node must not continue, or None if it may.

@@ -99,7 +99,7 @@ class RecoveryRefused(ReplicationError):
 
     def __init__(self, group_id: GroupId, reason: str, end: LogPosition | None = None) -> None:
         self.group_id, self.reason, self.end = group_id, reason, end
-        super().__init__(f"group {group_id} is not forced to go on here: {reason}")
+        super().__init__(f"forced recovery of group {group_id} was refused here: {reason}")
 
 
 class OffsetOutOfRange(ReplicationError):
@@ -167,7 +167,7 @@ class DiskFull(ReplicationError):
     def __init__(self, needed_bytes: int, free_bytes: int) -> None:
         self.needed_bytes, self.free_bytes = needed_bytes, free_bytes
         super().__init__(
-            f"disk is full: {needed_bytes} bytes needed, {free_bytes} free beside its reserve"
+            f"disk is full: {needed_bytes} bytes needed, {free_bytes} free excluding its reserve"
         )
 
 

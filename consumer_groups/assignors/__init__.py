@@ -35,7 +35,7 @@ def check_assignor(name: str) -> None:
     if name and name not in ASSIGNORS:
         raise GroupError(
             Reason.UNKNOWN_ASSIGNOR,
-            f"assignor {name[:64]!a} is none of {', '.join(ASSIGNORS)}",
+            f"assignor {name[:64]!a} is not one of {', '.join(ASSIGNORS)}",
             {"assignor": ascii(name[:64])},
         )
 

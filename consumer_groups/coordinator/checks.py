@@ -87,7 +87,7 @@ def check_member(info: MemberInfo, *, polls: bool = False) -> None:
         )
     if any(a >= b for a, b in pairwise(topics)):
         raise GroupError(
-            Reason.INVALID_REQUEST, "the topics of a subscription are not in order, each once"
+            Reason.INVALID_REQUEST, "the topics of a subscription must be sorted and distinct"
         )
 
 

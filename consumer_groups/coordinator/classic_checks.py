@@ -68,7 +68,7 @@ def _check_protocols(group: Group, command: ClassicJoin, known: Member | None) -
         kind = repr(group.protocol_type) if group.protocol_type else "native or KIP-848"
         raise _inconsistent(
             f"group {group.name} has {kind} members, which a classic {command.protocol_type!r}"
-            " member can not join: stop them first, or use another group"
+            " member cannot join: stop them first, or use another group"
         )
     others = [member for member in group.members.values() if member is not known]
     if others and set(common := common_protocols(others)).isdisjoint(command.protocols):
@@ -129,7 +129,9 @@ def in_generation(state: CoordinatorState, caller: ClassicCaller) -> Group:
 
 def rebalancing(group: Group) -> GroupError:
     """Return the REBALANCE_IN_PROGRESS error, which makes a member join again."""
-    return GroupError(Reason.REBALANCE_IN_PROGRESS, f"group {group.name} rebalances: join again")
+    return GroupError(
+        Reason.REBALANCE_IN_PROGRESS, f"group {group.name} is rebalancing: join again"
+    )
 
 
 def _inconsistent(message: str) -> GroupError:

@@ -41,7 +41,7 @@ def decode_record(data: bytes) -> Record:
         if record is None:
             raise ValueError("it is of a kind that this version does not know")
     except DecodeError as error:
-        raise UnreadableGroups("a group record is no CoordinatorRecord message") from error
+        raise UnreadableGroups("a group record is not a CoordinatorRecord message") from error
     except ValueError as error:
         raise UnreadableGroups(
             f"a group record is not understood ({error}); was the node downgraded?"
@@ -64,7 +64,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
     try:
         message = pb.CoordinatorSnapshot.FromString(data)
     except DecodeError as error:
-        raise UnreadableGroups("a snapshot is no CoordinatorSnapshot message") from error
+        raise UnreadableGroups("a snapshot is not a CoordinatorSnapshot message") from error
     if message.format_version != SNAPSHOT_FORMAT_VERSION:
         raise UnreadableGroups(
             f"a snapshot of groups has format version {message.format_version}, this version"

@@ -83,7 +83,7 @@ class Draft:
         if not room(GROUPS_MAX, len(state.groups), held):
             raise GroupError(
                 Reason.TOO_MANY_GROUPS,
-                f"group {name} would be one too many: this coordinator has {len(state.groups)} of"
+                f"group {name} cannot be created: this coordinator has {len(state.groups)} of"
                 f" at most {GROUPS_MAX}{explain_share(user, held)}",
                 {"groups": str(len(state.groups)), "maximum": str(GROUPS_MAX)},
             )
@@ -275,8 +275,8 @@ def known_member(
         where = ascii(name[:NAME_CHARACTERS_MAX])
         raise GroupError(
             Reason.UNKNOWN_MEMBER,
-            f"{who} is no member of group {where}: it left, was expired or was replaced, and must"
-            " join anew",
+            f"{who} is not a member of group {where}: it left, expired or was replaced, and must"
+            " join again",
             {"group": where, "member_id": who},
         )
     return member

@@ -78,7 +78,7 @@ def _resume(state: CoordinatorState, command: Join, known: Member) -> tuple[list
     if info.instance_id != before.instance_id:
         raise GroupError(
             Reason.INVALID_REQUEST,
-            f"member {member_id} joined with instance id {before.instance_id!a}, and can not"
+            f"member {member_id} joined with instance id {before.instance_id!a}, and cannot"
             f" change it to {info.instance_id!a}",
             {"value": ascii(info.instance_id)},
         )

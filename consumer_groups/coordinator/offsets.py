@@ -231,7 +231,7 @@ def _check_empty(group: Group) -> None:
     if group.members:
         raise GroupError(
             Reason.GROUP_NOT_EMPTY,
-            f"group {group.name} has {len(group.members)} members: 0 are allowed",
+            f"group {group.name} has {len(group.members)} members, but must be empty",
             {"value": str(len(group.members)), "maximum": "0"},
         )
 

@@ -96,7 +96,7 @@ def _known(state: CoordinatorState, command: Poll) -> Poller:
     if command.completed_at not in (NO_EPOCH, poller.epoch):
         raise GroupError(
             Reason.STALE_CATALOG,
-            f"another heartbeat of member {member_id} of group {name} came between: send it again",
+            f"another heartbeat of member {member_id} of group {name} was processed first: send it again",
         )
     return poller
 

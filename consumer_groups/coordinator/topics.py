@@ -191,7 +191,7 @@ def _check_size(group: Group, views: dict[TopicId, TopicView]) -> None:
     if len(views) > TOPICS_PER_GROUP_MAX:
         raise GroupError(
             Reason.TOO_MANY_TOPICS,
-            f"the subscriptions of group {group.name} come to {len(views)} topics: at most"
+            f"the subscriptions of group {group.name} cover {len(views)} topics: at most"
             f" {TOPICS_PER_GROUP_MAX} are allowed",
             {"value": str(len(views)), "maximum": str(TOPICS_PER_GROUP_MAX)},
         )
@@ -199,7 +199,7 @@ def _check_size(group: Group, views: dict[TopicId, TopicView]) -> None:
     if partitions > PARTITIONS_PER_GROUP_MAX:
         raise GroupError(
             Reason.TOO_MANY_PARTITIONS,
-            f"the subscriptions of group {group.name} come to {partitions} partitions: at most"
+            f"the subscriptions of group {group.name} cover {partitions} partitions: at most"
             f" {PARTITIONS_PER_GROUP_MAX} are allowed",
             {"value": str(partitions), "maximum": str(PARTITIONS_PER_GROUP_MAX)},
         )

@@ -66,7 +66,7 @@ def parse(text: str) -> Node:
     parser = _Parser(text)
     node = parser.choice(0)
     if parser.at < parser.end:
-        parser.refuse("')' closes nothing")
+        parser.refuse("')' has no matching '('")
     return node
 
 
@@ -124,11 +124,11 @@ class _Parser:
         inner = self._text[self.at + 1 : close] if close >= 0 else ""
         low, comma, high = inner.partition(",")
         if not low.isdecimal() or not low.isascii() or (high and not high.isdecimal()):
-            self.refuse("a repetition is {m}, {m,} or {m,n}")
+            self.refuse("a repetition must be {m}, {m,} or {m,n}")
         least = int(low)
         most = int(high) if high else (-1 if comma else least)
         if least > REPETITIONS_MAX or most > REPETITIONS_MAX or 0 <= most < least:
-            self.refuse(f"repetitions go from 0 to {REPETITIONS_MAX}, the smaller one first")
+            self.refuse(f"repetition counts must be 0 to {REPETITIONS_MAX}, the smaller one first")
         self.at = close
         return least, most
 
@@ -161,7 +161,7 @@ class _Parser:
     def _literal(self) -> str:
         character = self._text[self.at]
         if character not in ALPHABET:
-            self.refuse(f"{character!a} is in no topic name, and means nothing here")
+            self.refuse(f"{character!a} cannot occur in a topic name, and is not supported syntax")
         self.at += 1
         return character
 
@@ -172,9 +172,9 @@ class _Parser:
             self.at += 1
             return _CLASSES[character]
         if not character or character not in _ESCAPABLE:
-            self.refuse("after \\ comes d, w or a sign")
+            self.refuse("a backslash must be followed by d, w or punctuation")
         if character not in ALPHABET:
-            self.refuse(f"{character!a} is in no topic name")
+            self.refuse(f"{character!a} cannot occur in a topic name")
         self.at += 1
         return frozenset(character)
 
@@ -193,7 +193,7 @@ class _Parser:
             if self._text[self.at : self.at + 1] == "-" and self._text[self.at + 1 :][:1] != "]":
                 self.at += 1
                 if not self._peek() or self._peek() == "\\":
-                    self.refuse("a range ends with a character")
+                    self.refuse("a range must end with a literal character")
                 last = self._literal()
             if first > last:
                 self.refuse(f"the range {first}-{last} is empty")

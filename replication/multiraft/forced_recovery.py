@@ -75,9 +75,7 @@ def _liveness_refusal(
 ) -> str | None:
     """Return why the majority may still be alive, or None if this node has no such evidence."""
     if quiet_ms > 0:
-        return (
-            f"the node started too lately to know which nodes live: ask again in {quiet_ms:.0f} ms"
-        )
+        return f"the node started too recently to know which nodes are live: retry in {quiet_ms:.0f} ms"
     membership = group.membership
     live = {
         r.replica_id: r.node_id

@@ -177,7 +177,7 @@ class Group(ReplicaDriver):
             return
         target = next((v.replica_id for v in self.membership.voters if v.node_id == to), None)
         if target is None or self._requests.transferring:
-            reason = "it holds no voter" if target is None else "a transfer is under way"
+            reason = "it has no voting replica" if target is None else "a transfer is under way"
             raise LeadershipTransferFailed(self.group_id, to, reason)
         term, done = self.term, self._requests.begin_transfer()
         self.step(TransferLeadership(target))

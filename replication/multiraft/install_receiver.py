@@ -92,12 +92,14 @@ class InstallReceiver:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "a copy starts with InstallBegin")
         group = self._groups.get(begin.group_id)
         if group is None or group.failed is not None:
-            await bulk.send(_failure(begin, group, "no replica of the group takes part here"))
+            await bulk.send(_failure(begin, group, "this node has no running replica of the group"))
             return
         older = self._incoming.get(begin.group_id)
         if older is not None:
             if older.finishing:
-                await bulk.send(_failure(begin, group, "an earlier copy is being put in place"))
+                await bulk.send(
+                    _failure(begin, group, "an earlier copy is still replacing the log")
+                )
                 return
             await end(older.task)
         ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -150,13 +152,13 @@ class InstallReceiver:
             if begin.snapshot_bytes > self._settings.install_snapshot_bytes_max:
                 raise _Refused(
                     f"the snapshot has {begin.snapshot_bytes} bytes: at most "
-                    f"{self._settings.install_snapshot_bytes_max} are taken"
+                    f"{self._settings.install_snapshot_bytes_max} are accepted"
                 )
             parts: list[bytes] = []
             while received < begin.snapshot_bytes:
                 chunk = await _chunk(bulk, begin)
                 if not chunk.snapshot:
-                    raise _Refused("the snapshot is shorter than it was said to be")
+                    raise _Refused("the snapshot is shorter than its announced size")
                 parts.append(chunk.data)
                 received += len(chunk.data)
                 await bulk.send(_progress(begin, group, received))
@@ -168,7 +170,7 @@ class InstallReceiver:
             while True:
                 chunk = await _chunk(bulk, begin)
                 if chunk.snapshot:
-                    raise _Refused("the snapshot is longer than it was said to be")
+                    raise _Refused("the snapshot is longer than its announced size")
                 if chunk.data:
                     await installer.write(chunk.data)
                 received += len(chunk.data)
@@ -239,7 +241,7 @@ def _check_may_replace(group: Group, begin: InstallBegin) -> None:
     if group.failed is not None or group.role is not Role.FOLLOWER or group.term != begin.term:
         raise _Refused(f"the replica is in term {group.term}")
     if log.lost:
-        raise _Refused(f"replica {group.replica_id} is lost: a new one must take its place")
+        raise _Refused(f"replica {group.replica_id} is lost: a new replica must replace it")
     damaged = log.needs_install or group.core.needs_install
     if begin.unconfirmed and (damaged or _may_match_beyond_copy(log, begin)):
         raise _Refused("more may be committed than the copy has, and acknowledged here")
@@ -280,7 +282,7 @@ async def _chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChunk:
     chunk = await bulk.receive()
     if not isinstance(chunk, InstallChunk) or chunk.install_id != begin.install_id:
         if chunk is None:
-            raise _Interrupted("the copy broke off")
+            raise _Interrupted("the copy was interrupted")
         raise _Refused("the stream carries another copy")
     return chunk
 

@@ -121,7 +121,7 @@ class InstallSender:
         end = max(group.commit_end, start.end)
         end_term = log.term_at(end)
         if end_term is None:
-            raise InstallRefused(f"[{start.end}, {end}) is not at hand")
+            raise InstallRefused(f"[{start.end}, {end}) is not in the log")
         begin = InstallBegin(
             group_id=group.group_id,
             sender=group.replica_id,

@@ -31,7 +31,7 @@ def refusal(current: Membership, target: Membership, following: Container[Replic
     for what, members in (("voters", target.voters), ("learners", target.learners)):
         ids = [member.replica_id for member in members]
         if ids != sorted(set(ids)):
-            return f"the target's {what} are not in order, or one is twice there: {ids}"
+            return f"the target's {what} are not sorted, or contain a duplicate: {ids}"
     for learner in target.learners:
         if any(voter.replica_id == learner.replica_id for voter in target.voters):
             return f"replica {learner.replica_id} is both a voter and a learner"

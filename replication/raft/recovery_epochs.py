@@ -89,12 +89,12 @@ def force_refusal(state: ReplicaState, survivors: Sequence[ReplicaId]) -> str | 
     if not state.terms.end.end:
         return "nothing of its log is left" if state.lost else "its log is empty"
     if state.replica_id not in survivors:
-        return f"it is replica {state.replica_id}, which is none of the survivors"
+        return f"it is replica {state.replica_id}, which is not one of the survivors"
     for survivor in survivors:
         if membership.find(survivor) is None:
-            return f"replica {survivor} is no member"
+            return f"replica {survivor} is not a member"
     if is_left_behind(state):
-        return "the group went on without it already"
+        return "an earlier forced recovery has already left it behind"
     return None
 
 

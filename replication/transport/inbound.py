@@ -193,7 +193,7 @@ class InboundStreams:
             async with asyncio.timeout(self._settings.connect_timeout_ms / 1_000):
                 first = await stream.receive()
         except TimeoutError:
-            raise CallFailed(StatusCode.DEADLINE_EXCEEDED, "no Hello came") from None
+            raise CallFailed(StatusCode.DEADLINE_EXCEEDED, "no Hello arrived in time") from None
         try:
             parsed = wire.parse(request, first or b"")
         except wire.ProtocolError as error:

@@ -144,7 +144,7 @@ def test_a_heartbeat_that_was_overtaken_does_not_undo_a_subscription():
     late = replace(client.request(), completed_at=client.epoch)
     client.wanted = Subscription.to("clicks")
     client.beat()
-    with pytest.raises(GroupError, match="came between"):
+    with pytest.raises(GroupError, match="was processed first"):
         bench.log.execute(late)
 
 

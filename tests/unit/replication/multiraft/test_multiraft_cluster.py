@@ -144,7 +144,7 @@ def test_a_transfer_to_a_node_that_can_not_take_over_expires(three: Cluster) -> 
         three.run(leader, group.transfer_leadership(NodeId(target)))
     three.write(leader, 7, b"goes on")
     three.fabric.unblock_all()
-    with pytest.raises(LeadershipTransferFailed, match="no voter"):
+    with pytest.raises(LeadershipTransferFailed, match="no voting replica"):
         three.run(leader, group.transfer_leadership(NodeId(99)))
 
 

@@ -112,7 +112,7 @@ def test_a_replica_that_is_taken_in_again_comes_to_equal_the_survivor(three: Clu
 
 
 def test_it_is_refused_while_a_majority_lives(three: Cluster) -> None:
-    """Heard of within the failure detection time; and by a node that started too lately to know,
+    """Heard of within the failure detection time; and by a node that started too recently to know,
     for a group that is not here, and by a replica that is no member or has nothing."""
     three.await_leader(7)
     three.sleep(5.0)
@@ -125,15 +125,15 @@ def test_it_is_refused_while_a_majority_lives(three: Cluster) -> None:
     with pytest.raises(RecoveryRefused, match="alive, on nodes"):
         force(three, 3, 3)
     three.sleep(5.0)
-    with pytest.raises(RecoveryRefused, match="none of the survivors"):
+    with pytest.raises(RecoveryRefused, match="not one of the survivors"):
         force(three, 3, 1)
-    with pytest.raises(RecoveryRefused, match="replica 9 is no member"):
+    with pytest.raises(RecoveryRefused, match="replica 9 is not a member"):
         force(three, 3, 3, 9)
     with pytest.raises(UnknownGroup):
         three.nodes[3].host.forced_recovery(GroupId(8), [ReplicaId(3)])
     three.kill(3)
     three.boot(1, disk)
-    with pytest.raises(RecoveryRefused, match="started too lately to know"):
+    with pytest.raises(RecoveryRefused, match="started too recently to know"):
         force(three, 1, 1)
     three.sleep(5.0)
     force(three, 1, 1)

@@ -25,8 +25,8 @@ THREE = Membership(_replicas(1, 2, 3), (), _replicas(4, 5))
     [
         (Membership(_replicas(1, 2), _replicas(1)), "old voters"),
         (Membership(()), "no voters"),
-        (Membership(_replicas(2, 1)), "not in order"),
-        (Membership(_replicas(1, 1)), "not in order"),
+        (Membership(_replicas(2, 1)), "not sorted"),
+        (Membership(_replicas(1, 1)), "not sorted"),
         (Membership(_replicas(1, 2), (), _replicas(2)), "both a voter and a learner"),
         (Membership((Replica(ReplicaId(1), NodeId(9), DirectoryId(1)),)), "never reused"),
         (Membership(_replicas(1, 2, 3, 5)), "must be a learner that follows"),

@@ -94,8 +94,8 @@ def test_term_vote_and_entry_are_written_first() -> None:
     [
         (core(needs_install=True), (THREE,), "its log is damaged, and waits for a copy"),
         (core(end=0), (THREE,), "its log is empty"),
-        (core(), (ONE,), "it is replica 3, which is none of the survivors"),
-        (core(), (THREE, ReplicaId(8)), "replica 8 is no member"),
+        (core(), (ONE,), "it is replica 3, which is not one of the survivors"),
+        (core(), (THREE, ReplicaId(8)), "replica 8 is not a member"),
     ],
 )
 def test_refusals(replica: RaftReplica, survivors: tuple[ReplicaId, ...], reason: str) -> None:
@@ -108,7 +108,9 @@ def test_one_that_was_left_behind_does_not_begin_an_era_of_its_own() -> None:
     """It has heard that the group went on without it."""
     replica = core()
     replica.step(LeaderAnnounced(first_term_after(Term(2), ONE)))
-    assert replica.force_refusal((THREE,)) == "the group went on without it already"
+    assert (
+        replica.force_refusal((THREE,)) == "an earlier forced recovery has already left it behind"
+    )
 
 
 def test_an_announcement_within_the_era_means_nothing() -> None:

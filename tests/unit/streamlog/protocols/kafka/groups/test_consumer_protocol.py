@@ -178,7 +178,7 @@ def test_bad_requests_are_told_why_and_make_no_group(world, monkeypatch):
     refused(Code.UNSUPPORTED_ASSIGNOR, "uniform, range", server_assignor="roundrobin")
     refused(Code.INVALID_REGULAR_EXPRESSION, "(t", subscribed_topic_regex="(t")
     for epoch in (-2, -1, 1):
-        refused(Code.UNKNOWN_MEMBER_ID, "no member", member_epoch=epoch)
+        refused(Code.UNKNOWN_MEMBER_ID, "not a member", member_epoch=epoch)
     monkeypatch.setattr(consumer_heartbeat, "KAFKA", 99)
     refused(Code.INVALID_REQUEST, "raise-version")
     for _ in ("unknown", "with offsets only"):

@@ -59,3 +59,12 @@ def _read(key: str, path: str, decode: Callable[[bytes], ContentT], *, secret: b
         return decode(content)
     except UnusableFile as error:
         raise unusable(key, path, str(error)) from error
+
+
+def check_pem(key: str, path: str) -> None:
+    """Raise INVALID_CONFIG unless the file holds the kind of PEM block that its setting needs."""
+    is_key = key.endswith(".key.file")
+    content = read_secret_file(key, path) if is_key else read_file(key, path)
+    kind = "private key" if is_key else "certificate"
+    if f"{kind.upper()}-----".encode() not in content:
+        raise unusable(key, path, f"holds no {kind} in PEM")

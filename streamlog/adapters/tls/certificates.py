@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from streamlog.adapters.secret_file import read_file, read_secret_file, unusable
+from streamlog.adapters.secret_file import check_pem, read_file, read_secret_file, unusable
 from streamlog.adapters.tls.certificate_hosts import lost_hosts
 from streamlog.model.errors import StreamlogError
 from streamlog.model.key_types import OWN_KEYS_TEXT
@@ -228,11 +228,10 @@ def certificate_problems(config: NodeConfig) -> list[str]:
 
 def _looks_like_pem(key: str, path: str) -> bool:
     try:
-        if key.endswith(".key.file"):
-            return b"PRIVATE KEY-----" in read_secret_file(key, path)
-        return b"CERTIFICATE-----" in read_file(key, path)
+        check_pem(key, path)
     except StreamlogError:
         return False
+    return True
 
 
 def load_peer_tls(config: NodeConfig) -> PeerTls:

@@ -10,7 +10,11 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from streamlog.adapters.secret_file import read_file, read_password_file, read_secret_file, unusable
+from streamlog.adapters.secret_file import (
+    check_pem,
+    read_password_file,
+    unusable,
+)
 from streamlog.files.small_files import password_warning
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
@@ -45,18 +49,10 @@ def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[st
                 if warning := password_warning(read_password_file(key, path)):
                     notes.append(f"{key}: {path} {warning}")
             elif key != "certs.dir":
-                _check_pem(key, path)
+                check_pem(key, path)
         except StreamlogError as error:
             errors.append(error)
     return errors, notes
-
-
-def _check_pem(key: str, path: str) -> None:
-    is_key = key.endswith(".key.file")
-    content = read_secret_file(key, path) if is_key else read_file(key, path)
-    kind = "private key" if is_key else "certificate"
-    if f"{kind.upper()}-----".encode() not in content:
-        raise unusable(key, path, f"holds no {kind} in PEM")
 
 
 def _check_writable(key: str, path: str) -> None:

@@ -14,7 +14,7 @@ from collections import Counter
 from datetime import UTC, datetime
 from typing import Final
 
-from streamlog.model.redaction import redact_urls
+from streamlog.model.redaction import redacted_start
 
 JOIN_S: Final = 60.0
 SOURCES_MAX: Final = 100
@@ -39,7 +39,7 @@ class Log:
             sources.setdefault("", Counter())[()] += 1
             return
         counts = sources.setdefault(source, Counter())
-        fields = tuple((k, redact_urls(v)[:TEXT_CHARACTERS_MAX]) for k, v in values.items() if v)
+        fields = tuple((k, redacted_start(v, TEXT_CHARACTERS_MAX)) for k, v in values.items() if v)
         if fields in counts:
             counts[fields] += 1
         elif len(counts) >= DISTINCT_MAX:

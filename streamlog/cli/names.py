@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
+
+from streamlog.model.text import nearest
 
 if TYPE_CHECKING:
     from streamlog.cli.target import Target
 
-SUGGESTIONS_MAX: Final = 3
 NO_TOPICS: Final = "there are no topics; make it with 'streamlog topic create {}'"
 NO_GROUPS: Final = "there are no groups: one is made by its first member or its first commit"
 NO_QUEUES: Final = "there are no queues; make one with 'streamlog queue create {} --topic TOPIC'"
@@ -37,15 +37,6 @@ async def queues_of(target: Target) -> list[str]:
 
     async with Admin(**target.connection()) as admin:
         return [queue.name for queue in await admin.list_queues()]
-
-
-def nearest(name: str, known: Sequence[str]) -> list[str]:
-    """Up to three names that look like it, whatever their case; the likeliest first."""
-    by_lower: dict[str, list[str]] = {}
-    for each in known:
-        by_lower.setdefault(each.lower(), []).append(each)
-    close = get_close_matches(name.lower(), by_lower, n=SUGGESTIONS_MAX)
-    return [each for lower in close for each in by_lower[lower]][:SUGGESTIONS_MAX]
 
 
 def hint(kind: str, name: str, known: Sequence[str]) -> str:

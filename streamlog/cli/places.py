@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from streamlog.cli.target import Target
     from streamlog.client import Admin
 
-REFUSED_SHOWN_MAX: Final = 5
-"""Partitions that an error names."""
 _NUMBERS: Final = re.compile(r"([0-9]{1,10})(?:-([0-9]{1,10}))?")
 
 Pair = tuple[str, int]
@@ -112,9 +110,3 @@ async def offsets_at(admin: Admin, target: Target, place: Place, bounds: Bounds)
     return await places.offsets_at(
         admin, lambda: Consumer(**target.connection(), policy=policy()), place, bounds
     )
-
-
-def first_of(refused: Sequence[str]) -> str:
-    """What an error names of partitions."""
-    more = len(refused) - REFUSED_SHOWN_MAX
-    return ", ".join(refused[:REFUSED_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -7,8 +7,13 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Sequence
+from difflib import get_close_matches
 from typing import Final
 
+SUGGESTIONS_MAX: Final = 3
+REFUSED_SHOWN_MAX: Final = 5
+"""Partitions that an error names."""
 _HIDDEN: Final = (
     r"\x00-\x1f\x7f-\x9f\u2028\u2029"  # Control characters and line breaks.
     r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u206f"  # Marks that change the direction of text.
@@ -85,3 +90,18 @@ def duration_text(duration_ms: float) -> str:
         if duration_ms < limit_ms:
             return f"{duration_ms / unit_ms:.1f} {unit}"
     return f"{duration_ms / 86_400_000:.1f} d"
+
+
+def nearest(name: str, known: Sequence[str]) -> list[str]:
+    """Up to three names that look like it, whatever their case; the likeliest first."""
+    by_lower: dict[str, list[str]] = {}
+    for each in known:
+        by_lower.setdefault(each.lower(), []).append(each)
+    close = get_close_matches(name.lower(), by_lower, n=SUGGESTIONS_MAX)
+    return [each for lower in close for each in by_lower[lower]][:SUGGESTIONS_MAX]
+
+
+def first_of(refused: Sequence[str]) -> str:
+    """What an error names of partitions."""
+    more = len(refused) - REFUSED_SHOWN_MAX
+    return ", ".join(refused[:REFUSED_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -12,12 +12,12 @@ import confluent_kafka as kafka
 import pytest
 from confluent_kafka.cimpl import NewPartitions
 
-from streamlog.cli.imports import groups, importer, partition_copy, source
-from streamlog.cli.imports.importer import Importer
-from streamlog.cli.imports.partition_copy import PartitionCopy
 from streamlog.client import Acl, OffsetAndMetadata, Operation, Producer, ResourceType
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.kafka_import import groups, importer, partition_copy, source
+from streamlog.tools.kafka_import.importer import Importer
+from streamlog.tools.kafka_import.partition_copy import PartitionCopy
 from streamlog.tools.local_cluster import LocalCluster, free_ports
 from tests.support.patience import PATIENCE_S, PATIENT
 from tests.support.processes.kafka_import import Migration, results

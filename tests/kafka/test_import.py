@@ -13,8 +13,8 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from aiokafka.record.default_records import _DefaultRecordBatchBuilderPy
 
-from streamlog.cli.imports import partition_copy
-from streamlog.cli.imports.source import kafka_admin
+from streamlog.tools.kafka_import import partition_copy
+from streamlog.tools.kafka_import.source import kafka_admin
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.kafka_import import Migration, results

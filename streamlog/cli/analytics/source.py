@@ -15,7 +15,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
-from streamlog.cli.places import TopicChoice, first_of, offsets_at
+from streamlog.cli.places import TopicChoice, offsets_at
 from streamlog.cli.progress import PAUSE_S, StatusLine
 from streamlog.cli.records.consuming import refuse_outside
 from streamlog.cli.records.positions import parse_range
@@ -25,6 +25,7 @@ from streamlog.client import Client, Split
 from streamlog.client.arrow.values import InvalidValue, Values
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import Place, clipped
+from streamlog.model.text import first_of
 
 _TYPES: Final = {
     "string": pa.string(),

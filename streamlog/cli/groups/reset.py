@@ -20,7 +20,6 @@ from streamlog.cli.places import (
     Pair,
     Topics,
     bounds_of,
-    first_of,
     offsets_at,
     pairs_of,
     parse_topics,
@@ -29,6 +28,7 @@ from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX, PLACES, clipped
+from streamlog.model.text import first_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, GroupPartitionLag

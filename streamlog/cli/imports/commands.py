@@ -96,9 +96,9 @@ def kafka(
     it, the same command goes on, from any machine: each record is copied once. Progress is kept in
     the topic TOPIC.kafka-import.
     """
-    from streamlog.cli.imports.properties import security_settings
     from streamlog.client.connections.cluster_metadata import parse_bootstrap
     from streamlog.client.extras import require_extra
+    from streamlog.tools.kafka_import.properties import security_settings
 
     for name in filter(is_internal, topics):
         raise CommandFailed(
@@ -116,8 +116,8 @@ def kafka(
         security = security_settings(from_config) if from_config else {}
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
-    from streamlog.cli.imports.partition_copy import Tolerance
     from streamlog.cli.imports.running import run_import
+    from streamlog.tools.kafka_import.partition_copy import Tolerance
 
     @lru_cache(NOTES_REMEMBERED)
     def note(text: str) -> None:

@@ -9,12 +9,6 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
-from streamlog.cli.imports.checkpoints import Destination, checkpoint_topic
-from streamlog.cli.imports.concurrency import for_each
-from streamlog.cli.imports.importer import Importer
-from streamlog.cli.imports.partition_copy import Tolerance
-from streamlog.cli.imports.source import Source
-from streamlog.cli.imports.topics import TopicPlan, plan_topic
 from streamlog.cli.output import Cell, Output, Row, counted, echo, say, table
 from streamlog.cli.progress import TOLD_EVERY_S, Progress
 from streamlog.cli.remote import PATIENCE_MS, admin_of, policy
@@ -24,6 +18,12 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_ids import cluster_id_text
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import DAY_MS, TOPIC_SETTINGS, TopicConfig
+from streamlog.tools.concurrency import for_each
+from streamlog.tools.kafka_import.checkpoints import Destination, checkpoint_topic
+from streamlog.tools.kafka_import.importer import Importer
+from streamlog.tools.kafka_import.partition_copy import Tolerance
+from streamlog.tools.kafka_import.source import Source
+from streamlog.tools.kafka_import.topics import TopicPlan, plan_topic
 
 OUTAGE_MS: Final = DAY_MS
 """How long an import waits for this cluster: it runs unattended."""

@@ -19,7 +19,6 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamlog.cli.imports.concurrency import for_each
 from streamlog.cli.outbox.batches import Batch, Batches, Content, as_bytes, content_of, encoded
 from streamlog.cli.outbox.table import ROW_BYTES_MAX, Locked, Row, RowId, Table
 from streamlog.cli.output import echo
@@ -29,6 +28,7 @@ from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.redaction import redact_urls
+from streamlog.tools.concurrency import for_each
 
 POLL_S: Final = 0.1
 RETRY_S: Final = 2.0

@@ -10,7 +10,6 @@ import pytest
 from streamlog.adapters.secret_file import read_password_file
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.cli import profiles
-from streamlog.cli.imports.properties import security_settings
 from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
 from streamlog.client.connections.tls import TlsFiles
@@ -21,6 +20,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.process.resolved_settings import check_settings, read_file, resolve
 from streamlog.tools.certs import directory
+from streamlog.tools.kafka_import.properties import security_settings
 
 SAVED = {
     "with a mark": lambda text: text.encode("utf-8-sig"),

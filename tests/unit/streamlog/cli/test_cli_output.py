@@ -13,10 +13,11 @@ import pytest
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.names import hint, nearest
+from streamlog.cli.names import hint
 from streamlog.cli.output import Cell, Output, counted, duration_text, show, size_text, table
 from streamlog.cli.progress import Progress
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import nearest
 
 
 def test_a_table_is_never_cut() -> None:

@@ -14,11 +14,11 @@ from typing import Any, Final, NamedTuple
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException, admin
 
-from streamlog.cli.imports.properties import OPTION
-from streamlog.cli.names import nearest
 from streamlog.client import TopicPartition
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_ids import native_cluster_id
+from streamlog.model.text import nearest
+from streamlog.tools.kafka_import.properties import OPTION
 
 kafka_admin: Any = admin  # its annotations lack half of its public names
 

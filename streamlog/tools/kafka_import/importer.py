@@ -7,17 +7,17 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from streamlog.cli.imports.checkpoints import Checkpoint, Destination
-from streamlog.cli.imports.concurrency import for_each
-from streamlog.cli.imports.groups import GroupState, map_group
-from streamlog.cli.imports.partition_copy import PartitionCopy, Tolerance
-from streamlog.cli.imports.source import Fetched, Offsets, Source
-from streamlog.cli.imports.topics import TopicPlan, pairs_of, provide_topics, start_over
-from streamlog.cli.places import first_of
 from streamlog.client import TopicPartition
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
+from streamlog.model.text import first_of
+from streamlog.tools.concurrency import for_each
+from streamlog.tools.kafka_import.checkpoints import Checkpoint, Destination
+from streamlog.tools.kafka_import.groups import GroupState, map_group
+from streamlog.tools.kafka_import.partition_copy import PartitionCopy, Tolerance
+from streamlog.tools.kafka_import.source import Fetched, Offsets, Source
+from streamlog.tools.kafka_import.topics import TopicPlan, pairs_of, provide_topics, start_over
 
 LOOK_S: Final = 2.0
 """Between looks at the source's ends and partitions, and at its groups."""

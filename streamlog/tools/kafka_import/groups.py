@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
-from streamlog.cli.imports.checkpoints import Destination
-from streamlog.cli.imports.partition_copy import PartitionCopy
 from streamlog.client import ClientError, GroupUnknown, OffsetAndMetadata, TopicPartition
 from streamlog.client.operate.group_views import CommittedOffset
 from streamlog.model.errors import Reason
+from streamlog.tools.kafka_import.checkpoints import Destination
+from streamlog.tools.kafka_import.partition_copy import PartitionCopy
 
 RENEW_MS: Final = 3_600_000
 """A commit is repeated after so long, so that it does not expire before the switch."""

@@ -2,9 +2,9 @@
 
 import pytest
 
-from streamlog.cli.imports.checkpoints import checkpoint_topic
-from streamlog.cli.imports.properties import security_settings
-from streamlog.cli.imports.settings import carried
+from streamlog.tools.kafka_import.checkpoints import checkpoint_topic
+from streamlog.tools.kafka_import.properties import security_settings
+from streamlog.tools.kafka_import.settings import carried
 
 
 @pytest.mark.parametrize(

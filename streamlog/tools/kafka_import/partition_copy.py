@@ -13,14 +13,6 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
 
-from streamlog.cli.imports.checkpoints import (
-    Checkpoint,
-    CheckpointLog,
-    Destination,
-    Intent,
-    count_from,
-    runs_of,
-)
 from streamlog.client import ConditionFailed, RecordRejected, TopicPartition
 from streamlog.client.produce.record_encoder import (
     check_timestamp,
@@ -29,6 +21,14 @@ from streamlog.client.produce.record_encoder import (
     timestamp_field,
 )
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.kafka_import.checkpoints import (
+    Checkpoint,
+    CheckpointLog,
+    Destination,
+    Intent,
+    count_from,
+    runs_of,
+)
 
 BATCH_BYTES: Final = 512 * 1024
 """A larger record is a batch of its own."""

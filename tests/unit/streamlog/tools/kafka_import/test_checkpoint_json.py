@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamlog.cli.imports.checkpoints import Checkpoint, Intent
+from streamlog.tools.kafka_import.checkpoints import Checkpoint, Intent
 
 RELEASED = (
     '{"source_identity":"é-id","topic_id":3,"position":10,"end":8,'

@@ -7,14 +7,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from streamlog.cli.imports import checkpoints
-from streamlog.cli.imports.checkpoints import CheckpointLog, Destination, checkpoint_topic
-from streamlog.cli.imports.concurrency import for_each
-from streamlog.cli.imports.settings import Carried, carried
-from streamlog.cli.imports.source import PAUSE_S, Source, SourceTopic
 from streamlog.client import TopicExists, TopicPartition, TopicUnknown
 from streamlog.client.operate.admin import TopicDescription
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.concurrency import for_each
+from streamlog.tools.kafka_import import checkpoints
+from streamlog.tools.kafka_import.checkpoints import CheckpointLog, Destination, checkpoint_topic
+from streamlog.tools.kafka_import.settings import Carried, carried
+from streamlog.tools.kafka_import.source import PAUSE_S, Source, SourceTopic
 
 
 @dataclass(frozen=True, slots=True)

@@ -96,7 +96,7 @@ def _other_kind(directory: Path) -> str:
 
 
 def _refuse_running(directory: Path, node: int) -> None:
-    from streamlog.cli.log.data_directory import held
+    from streamlog.tools.log_inspection.data_directory import held
 
     try:
         with held(directory / f"node-{node}"):
@@ -118,8 +118,8 @@ async def _controllers(directory: Path, nodes: list[int]) -> list[int]:
     """Those that formed the cluster, as the first node says that can be read; what is damaged, its
     node will say."""
     from replication.errors import StorageFailed
-    from streamlog.cli.log.overlay_disk import OverlayDisk
     from streamlog.cluster.local_state import LocalStateFile
+    from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
     for node in nodes:
         file = LocalStateFile(OverlayDisk(directory / f"node-{node}"))

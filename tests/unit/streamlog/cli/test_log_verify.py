@@ -15,13 +15,6 @@ from typing import Any
 import pytest
 
 from jepsen_like.sim.ports.disk import SimDisk
-from streamlog.cli.log.finding import (
-    COPY_ADVICE,
-    INDEX_ADVICE,
-    LOST_ADVICE,
-    NODE_ADVICE,
-    ONLY_COPY_ADVICE,
-)
 from streamlog.cli.main import build
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage.journal.frame import (
@@ -31,6 +24,13 @@ from streamlog.storage.journal.frame import (
     decode_file_header,
     decode_frame,
     salt,
+)
+from streamlog.tools.log_inspection.finding import (
+    COPY_ADVICE,
+    INDEX_ADVICE,
+    LOST_ADVICE,
+    NODE_ADVICE,
+    ONLY_COPY_ADVICE,
 )
 from tests.support.simulated.data_directories import export, lived_node, name_node
 from tests.support.simulated.store_harness import LATENCY, ModelGroup, StoreLife, run

@@ -8,14 +8,14 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from replication.errors import StorageFailed
-from streamlog.cli.log.finding import NEWER_ADVICE, Findings, Verdict, reason_of
-from streamlog.cli.log.overlay_disk import OverlayDisk
 from streamlog.cluster import local_state
 from streamlog.cluster.local_state import LocalState, LocalStateFile
 from streamlog.storage import checkpoint, identity
 from streamlog.storage.identity import IdentityRefused, NodeIdentity, load_identity
 from streamlog.storage.sealed_file import UnknownVersion
 from streamlog.storage.v1 import storage_pb2
+from streamlog.tools.log_inspection.finding import NEWER_ADVICE, Findings, Verdict, reason_of
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 
 async def check_node_identity(disk: OverlayDisk, findings: Findings) -> NodeIdentity | None:

@@ -19,20 +19,6 @@ from replication.errors import LogCorrupt, StorageFailed
 from replication.types import METADATA_GROUP
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.directory_lock import LOCK_FILE, DirectoryLock
-from streamlog.cli.log.finding import (
-    COPY_ADVICE,
-    LOST_ADVICE,
-    NEWER_ADVICE,
-    NODE_ADVICE,
-    ONLY_COPY_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
-)
-from streamlog.cli.log.journal_files import JournalCheck
-from streamlog.cli.log.log_files import KnownLog, LogFiles
-from streamlog.cli.log.node_files import check_checkpoints, check_local_state, check_node_identity
-from streamlog.cli.log.overlay_disk import OverlayDisk
 from streamlog.cluster import local_state
 from streamlog.cluster.local_state import LocalState
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -53,6 +39,24 @@ from streamlog.storage.segments.segment_logs import (
     snapshot_path,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
+from streamlog.tools.log_inspection.finding import (
+    COPY_ADVICE,
+    LOST_ADVICE,
+    NEWER_ADVICE,
+    NODE_ADVICE,
+    ONLY_COPY_ADVICE,
+    Findings,
+    Verdict,
+    reason_of,
+)
+from streamlog.tools.log_inspection.journal_files import JournalCheck
+from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
+from streamlog.tools.log_inspection.node_files import (
+    check_checkpoints,
+    check_local_state,
+    check_node_identity,
+)
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 FILES: Final = (identity.PATH, local_state.PATH)
 DIRECTORIES: Final = (journal_file.DIRECTORY, checkpoint.DIRECTORY, GROUPS_DIRECTORY)

@@ -19,21 +19,6 @@ from typing import Any, Final, TypeVar
 
 import google_crc32c
 
-from streamlog.cli.log.finding import (
-    INDEX_ADVICE,
-    NEWER_ADVICE,
-    WHOLE_NODE_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
-)
-from streamlog.cli.log.overlay_disk import OverlayDisk
-from streamlog.cli.log.segment_batches import (
-    Batch,
-    DamagedSegment,
-    SegmentBatches,
-    TornSegment,
-)
 from streamlog.storage.log_file import read_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed
 from streamlog.storage.segments.log_state import STATE_MAGIC, LogState, restore_log_state
@@ -55,6 +40,21 @@ from streamlog.storage.segments.segment_index import (
     TIME_INDEX_MAGIC,
     SegmentIndex,
     decode_index,
+)
+from streamlog.tools.log_inspection.finding import (
+    INDEX_ADVICE,
+    NEWER_ADVICE,
+    WHOLE_NODE_ADVICE,
+    Findings,
+    Verdict,
+    reason_of,
+)
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
+from streamlog.tools.log_inspection.segment_batches import (
+    Batch,
+    DamagedSegment,
+    SegmentBatches,
+    TornSegment,
 )
 
 Result = TypeVar("Result")

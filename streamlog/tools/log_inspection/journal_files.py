@@ -10,15 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from streamlog.cli.log.finding import (
-    LOST_ADVICE,
-    NEWER_ADVICE,
-    NODE_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
-)
-from streamlog.cli.log.overlay_disk import OverlayDisk
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.frame import (
     FORMAT_VERSION,
@@ -29,6 +20,15 @@ from streamlog.storage.journal.frame import (
 from streamlog.storage.journal.scan import JournalFiles, JournalScan
 from streamlog.storage.recovery.recovery import Recovered
 from streamlog.storage.v1 import storage_pb2
+from streamlog.tools.log_inspection.finding import (
+    LOST_ADVICE,
+    NEWER_ADVICE,
+    NODE_ADVICE,
+    Findings,
+    Verdict,
+    reason_of,
+)
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 _LSN_BYTES: Final = slice(16, 24)
 """Of a frame's header."""

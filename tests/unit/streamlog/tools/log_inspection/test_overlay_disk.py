@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from replication.ports import Disk
-from streamlog.cli.log.overlay_disk import OverlayDisk
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 CHUNK_BYTES = 1_000
 

@@ -1,0 +1,103 @@
+"""Finds out what each given path is, and runs the checks that fit it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import size_text
+from streamlog.tools.log_inspection.data_directory import (
+    DIRECTORIES,
+    FILES,
+    DataDirectory,
+    held,
+    is_data_directory,
+)
+from streamlog.tools.log_inspection.finding import WHOLE_NODE_ADVICE, Findings
+from streamlog.tools.log_inspection.log_files import LogFiles
+from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
+
+STATUS_EVERY_S: Final = 1.0
+
+
+class Verification:
+    """What was found below several paths."""
+
+    def __init__(self, show: Callable[[str], None]) -> None:
+        self.findings = Findings()
+        self.read_bytes = 0
+        self._show_status = show
+        self._where = ""
+        self._shown_s = 0.0
+
+    def check(self, path: Path) -> None:
+        """A data directory, a directory with some in it, a directory of segments, or a file.
+
+        Raises CommandFailed when it is none of these, or a node runs on it.
+        """
+        if not path.exists():
+            raise CommandFailed(f"{path}: No such file or directory", EXIT_USAGE)
+        try:
+            if path.is_dir():
+                self._check_directory(path)
+            else:
+                self._check_file(path)
+        except OSError as error:  # of a file it would be a finding
+            raise CommandFailed(f"{error.filename}: {error.strerror}", EXIT_USAGE) from error
+
+    def _check_directory(self, path: Path) -> None:
+        nodes = [path] if is_data_directory(path) else []
+        nodes = nodes or [below for below in sorted(path.iterdir()) if is_data_directory(below)]
+        logs = [] if nodes else sorted({found.parent for found in path.rglob("*.segment")})
+        if not nodes and not logs:
+            expected = ", ".join((*FILES, *(f"{name}/" for name in DIRECTORIES)))
+            raise CommandFailed(
+                f"{path} is no data directory of a node, which has {expected}; and it holds no "
+                "segment files (*.segment)",
+                EXIT_USAGE,
+            )
+        for root in nodes:
+            with held(root):
+                check = DataDirectory(root, self._read, partial(self._at, root))
+                self._add(root, asyncio.run(check.check()))
+        for directory in logs:
+            self._at(directory, "segments")
+            found = asyncio.run(LogFiles(directory, ".", None, self._read).check())
+            self._add(directory, found)
+
+    def _check_file(self, path: Path) -> None:
+        self._at(path, "one file")
+        findings, batches = Findings(), 0
+        try:
+            segment = SegmentBatches(path, self._read)
+            for _ in segment.batches():
+                batches += 1
+        except DamagedSegment as error:
+            findings.damaged(path.name, str(error), WHOLE_NODE_ADVICE)
+        else:
+            info = segment.info
+            what = f"group {info.identity.group_id}, from offset {info.base_offset} up to "
+            findings.note(path.name, f"{what}{segment.end}: batches {batches}")
+        self._add(path.parent, findings)
+
+    def _add(self, root: Path, findings: Findings) -> None:
+        self.findings += [replace(each, file=str(root / each.file)) for each in findings]
+
+    def _at(self, path: Path, what: str) -> None:
+        self._where = f"{path}: {what}"
+        self._show()
+
+    def _read(self, size_bytes: int) -> None:
+        self.read_bytes += size_bytes
+        if time.monotonic() - self._shown_s >= STATUS_EVERY_S:
+            self._show()
+
+    def _show(self) -> None:
+        self._shown_s = time.monotonic()
+        self._show_status(f"{self._where}; {size_text(self.read_bytes)} read")

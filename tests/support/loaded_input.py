@@ -4,8 +4,8 @@ import json
 from dataclasses import dataclass, field
 
 from streamlog.cli.records.input_options import InputOptions
-from streamlog.cli.records.parser import LineUnreadable, ParsedRecord
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord
 
 
 @dataclass

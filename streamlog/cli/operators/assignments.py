@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from streamlog.cli.json_problems import json_problem
 from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.json_problems import json_problem
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionAssignment

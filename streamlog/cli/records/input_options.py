@@ -12,16 +12,16 @@ from typing import Annotated, Final
 import typer
 
 from streamlog.cli.options import whole_number
-from streamlog.cli.records import parser
-from streamlog.cli.records.csv_cells import ColumnType
-from streamlog.cli.records.csv_input import CsvInput, CsvOptions
-from streamlog.cli.records.field_times import FieldTimes
-from streamlog.cli.records.input_lines import Input, LineSplitter
-from streamlog.cli.records.json_input import JsonInput
-from streamlog.cli.records.parser import Parser
-from streamlog.cli.records.record_fields import RecordFields
-from streamlog.cli.records.template import unescape
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats import parser
+from streamlog.tools.record_formats.csv_cells import ColumnType
+from streamlog.tools.record_formats.csv_input import CsvInput, CsvOptions
+from streamlog.tools.record_formats.field_times import FieldTimes
+from streamlog.tools.record_formats.input_lines import Input, LineSplitter
+from streamlog.tools.record_formats.json_input import JsonInput
+from streamlog.tools.record_formats.parser import Parser
+from streamlog.tools.record_formats.record_fields import RecordFields
+from streamlog.tools.record_formats.template import unescape
 
 _CSV: Final = {"csv": None, "tsv": "\t"}
 """The formats of tables, each with its delimiter if that is not detected."""

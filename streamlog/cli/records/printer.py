@@ -12,8 +12,8 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.records.template import Field, Literal, Piece, parse_template, unescape
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.template import Field, Literal, Piece, parse_template, unescape
 
 if TYPE_CHECKING:
     from streamlog.client import ConsumerRecord

@@ -16,8 +16,6 @@ from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, whole_number
 from streamlog.cli.output import Output, OutputOption, echo, size_text
 from streamlog.cli.progress import Progress
-from streamlog.cli.records import parser
-from streamlog.cli.records.input_lines import open_input, read_lines
 from streamlog.cli.records.input_options import (
     Columns,
     ColumnTypes,
@@ -39,6 +37,8 @@ from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
 from streamlog.model.settings.quantity import quantity_text
+from streamlog.tools.record_formats import parser
+from streamlog.tools.record_formats.input_lines import open_input, read_lines
 
 TIMEOUT_S_MAX = 86_400
 

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from streamlog.cli.output import counted, echo
-from streamlog.cli.records.parser import LineUnreadable, Parser
 from streamlog.model.command_failure import EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.parser import LineUnreadable, Parser
 
 if TYPE_CHECKING:
     from streamlog.cli.progress import Progress
-    from streamlog.cli.records.input_lines import Input
     from streamlog.cli.records.pacing import Pacer
     from streamlog.cli.records.report import ProduceReport
     from streamlog.client import Producer
     from streamlog.client.produce.topic_writer import TopicWriter
+    from streamlog.tools.record_formats.input_lines import Input
 
 QUIET_S: Final = 1.0
 """After Ctrl-C; a command that goes on for longer says why."""

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.records import parser, printer
+from streamlog.cli.records import printer
 from streamlog.cli.records.positions import parse_range
 from streamlog.model import command_failure as failure
+from streamlog.tools.record_formats import parser
 from tests.support.loaded_input import load
 
 PAGE = (Path(__file__).parents[4] / "docs" / "developers" / "command-line.md").read_text()

@@ -8,8 +8,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records.json_input import JsonInput
-from streamlog.cli.records.parser import (
+from streamlog.cli.records.printer import (
+    LETTERS,
+    json_printer,
+    raw_printer,
+    template_printer,
+)
+from streamlog.client import ConsumerRecord
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.json_input import JsonInput
+from streamlog.tools.record_formats.parser import (
     LineUnreadable,
     ParsedRecord,
     Parser,
@@ -20,15 +28,7 @@ from streamlog.cli.records.parser import (
     with_defaults,
     with_null,
 )
-from streamlog.cli.records.printer import (
-    LETTERS,
-    json_printer,
-    raw_printer,
-    template_printer,
-)
-from streamlog.cli.records.record_fields import RecordFields
-from streamlog.client import ConsumerRecord
-from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.record_fields import RecordFields
 
 RECORD = ConsumerRecord(
     "orders",

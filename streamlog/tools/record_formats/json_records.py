@@ -6,7 +6,7 @@ import base64
 import json
 from typing import Any, Final
 
-from streamlog.cli.records.parser import LineUnreadable, ParsedRecord
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord
 
 _PLACE: Final = frozenset({"topic", "partition", "offset"})
 _OURS: Final = _PLACE | {

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records import csv_input, csv_rows
+from streamlog.tools.record_formats import csv_input, csv_rows
 from tests.support.loaded_input import load
 
 TEXT = 'id,city,km,note\n1,Köln,2.5,"a ""b"", c"\n2,Oslo,-3,\n'

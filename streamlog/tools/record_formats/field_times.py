@@ -14,9 +14,9 @@ from decimal import Decimal
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from streamlog.cli.records.parser import LineUnreadable, shown
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIME_MS_MAX
+from streamlog.tools.record_formats.parser import LineUnreadable, shown
 
 _UNITS: Final = {
     "s": Decimal(1_000),

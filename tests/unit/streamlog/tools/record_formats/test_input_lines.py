@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records.input_lines import BLANK_LINES_MAX, LINE_BYTES_MAX, LineSplitter
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.input_lines import BLANK_LINES_MAX, LINE_BYTES_MAX, LineSplitter
 
 TEXT = "key:välue\nb:2\n"
 LINES = ["key:välue".encode(), b"b:2"]

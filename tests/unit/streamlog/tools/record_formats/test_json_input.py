@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records import json_objects
-from streamlog.cli.records.json_input import JsonInput
-from streamlog.cli.records.parser import ParsedRecord
-from streamlog.cli.records.record_fields import RecordFields
+from streamlog.tools.record_formats import json_objects
+from streamlog.tools.record_formats.json_input import JsonInput
+from streamlog.tools.record_formats.parser import ParsedRecord
+from streamlog.tools.record_formats.record_fields import RecordFields
 from tests.support.loaded_input import load
 
 READING = '{"sensor": "s1", "value": 21.50}'

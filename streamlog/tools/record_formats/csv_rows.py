@@ -11,8 +11,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from streamlog.cli.records.input_lines import LINE_BYTES_MAX
-from streamlog.cli.records.parser import LineUnreadable
+from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX
+from streamlog.tools.record_formats.parser import LineUnreadable
 
 DELIMITERS: Final = (",", ";", "\t", "|")
 _QUOTED: Final = re.compile(r'"[^"]*"?')

@@ -17,18 +17,18 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from streamlog.cli.json_problems import json_advice
-from streamlog.cli.records.input_lines import BLOCK_BYTES, Input, LineSplitter
-from streamlog.cli.records.input_text import Utf8Blocks
-from streamlog.cli.records.json_objects import ObjectSplitter
-from streamlog.cli.records.json_records import (
+from streamlog.model.json_problems import json_advice
+from streamlog.tools.record_formats.input_lines import BLOCK_BYTES, Input, LineSplitter
+from streamlog.tools.record_formats.input_text import Utf8Blocks
+from streamlog.tools.record_formats.json_objects import ObjectSplitter
+from streamlog.tools.record_formats.json_records import (
     foreign_fields,
     has_position,
     lookalike_fields,
     record_of_json,
 )
-from streamlog.cli.records.parser import LineUnreadable, ParsedRecord, listed
-from streamlog.cli.records.record_fields import RecordFields, field_named
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, listed
+from streamlog.tools.record_formats.record_fields import RecordFields, field_named
 
 _LINE_BREAK: Final = re.compile(rb"[\r\n][ \t\r\n]*")
 DROPPED_NAMES_MAX: Final = 100

@@ -12,8 +12,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from streamlog.cli.json_problems import json_advice
-from streamlog.cli.records.input_lines import LINE_BYTES_MAX
+from streamlog.model.json_problems import json_advice
+from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX
 
 _SPACE: Final = re.compile(rb"[ \t\r\n]*")
 _TO_BRACKET: Final = re.compile(rb'(?:[^"\[\]{}]+|"[^"\\\n]*(?:\\.[^"\\\n]*)*")*')

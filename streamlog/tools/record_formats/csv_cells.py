@@ -15,7 +15,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Final
 
-from streamlog.cli.records.parser import LineUnreadable, shown
+from streamlog.tools.record_formats.parser import LineUnreadable, shown
 
 
 class ColumnType(StrEnum):

@@ -17,9 +17,9 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from streamlog.cli.records.input_text import Utf8Blocks
-from streamlog.cli.records.parser import LineUnreadable
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.input_text import Utf8Blocks
+from streamlog.tools.record_formats.parser import LineUnreadable
 
 BLOCK_BYTES: Final = 256 * 1024
 BLOCKS_AHEAD: Final = 4

@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection
 from itertools import islice
 from typing import Final, NamedTuple
 
-from streamlog.cli.records.template import Field, Literal, Piece, parse_template
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.record_formats.template import Field, Literal, Piece, parse_template
 
 Headers = list[tuple[str, bytes | None]]
 

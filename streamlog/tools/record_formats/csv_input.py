@@ -14,14 +14,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamlog.cli.output import counted
-from streamlog.cli.records.csv_cells import Column, ColumnType, json_string
-from streamlog.cli.records.csv_rows import RowSplitter, detect_delimiter
-from streamlog.cli.records.input_lines import LINE_BYTES_MAX, Input
-from streamlog.cli.records.input_text import Utf8Blocks
-from streamlog.cli.records.parser import LineUnreadable, ParsedRecord, listed, shown
-from streamlog.cli.records.record_fields import RecordFields, field_named
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import counted
+from streamlog.tools.record_formats.csv_cells import Column, ColumnType, json_string
+from streamlog.tools.record_formats.csv_rows import RowSplitter, detect_delimiter
+from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX, Input
+from streamlog.tools.record_formats.input_text import Utf8Blocks
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, listed, shown
+from streamlog.tools.record_formats.record_fields import RecordFields, field_named
 
 FIRST_LINES: Final = 2
 """The reader waits for the header and one more line before it chooses the delimiter."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-from streamlog.cli.records.field_times import FieldTimes
-from streamlog.cli.records.parser import LineUnreadable, ParsedRecord, listed
+from streamlog.tools.record_formats.field_times import FieldTimes
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, listed
 
 
 @dataclass(frozen=True, slots=True)

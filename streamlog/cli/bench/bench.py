@@ -6,8 +6,6 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.bench.latency import Latencies
-from streamlog.cli.bench.load import Limits, consume_load, produce_load
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import PARTITIONS_MAX, RATE_MAX, whole_number
@@ -16,6 +14,8 @@ from streamlog.cli.progress import Progress
 from streamlog.cli.records.produce import Compression
 from streamlog.cli.remote import admin_of, policy, run
 from streamlog.cli.target import Target
+from streamlog.tools.bench.latency import Latencies
+from streamlog.tools.bench.load import Limits, consume_load, produce_load
 
 SECONDS_DEFAULT = 10
 SECONDS_MAX = 86_400

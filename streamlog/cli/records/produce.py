@@ -28,7 +28,6 @@ from streamlog.cli.records.input_options import (
     TimestampFormat,
     TimeZone,
 )
-from streamlog.cli.records.pacing import Pacer
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.producing import Production
 from streamlog.cli.records.report import ProduceReport
@@ -37,6 +36,7 @@ from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
 from streamlog.model.settings.quantity import quantity_text
+from streamlog.tools.pacing import Pacer
 from streamlog.tools.record_formats import parser
 from streamlog.tools.record_formats.input_lines import open_input, read_lines
 

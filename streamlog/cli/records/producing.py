@@ -19,10 +19,10 @@ from streamlog.tools.record_formats.parser import LineUnreadable, Parser
 
 if TYPE_CHECKING:
     from streamlog.cli.progress import Progress
-    from streamlog.cli.records.pacing import Pacer
     from streamlog.cli.records.report import ProduceReport
     from streamlog.client import Producer
     from streamlog.client.produce.topic_writer import TopicWriter
+    from streamlog.tools.pacing import Pacer
     from streamlog.tools.record_formats.input_lines import Input
 
 QUIET_S: Final = 1.0

@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from streamlog.cli.bench.latency import Latencies
-from streamlog.cli.output import counted
-from streamlog.cli.records.pacing import Pacer
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.text import counted
+from streamlog.tools.bench.latency import Latencies
+from streamlog.tools.pacing import Pacer
 
 if TYPE_CHECKING:
-    from streamlog.cli.progress import Progress
     from streamlog.client import ClientError, Consumer, Producer
+    from streamlog.tools.reporting import Meter
 
 VALUES_MAX: Final = 1_024
 VALUES_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -47,7 +47,7 @@ def values_of(record_bytes: int) -> list[bytes]:
 async def produce_load(
     producer: Producer,
     topic: str,
-    progress: Progress,
+    progress: Meter,
     limits: Limits,
     *,
     record_bytes: int,
@@ -108,7 +108,7 @@ async def produce_load(
 
 
 async def consume_load(
-    consumer: Consumer, topic: str, progress: Progress, limits: Limits, *, follow: bool
+    consumer: Consumer, topic: str, progress: Meter, limits: Limits, *, follow: bool
 ) -> tuple[float | None, float]:
     """Read all partitions from their beginning until a limit or, unless it shall follow, to the end
     as it is now.

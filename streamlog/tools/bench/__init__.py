@@ -1,0 +1,1 @@
+"""Generates load and measures latency, for `streamlog bench`."""

@@ -35,7 +35,7 @@ COMMANDS: Final = {
     "produce": "records.produce",
     "consume": "records.consume",
     "import": "imports.commands:IMPORT",
-    "outbox": "outbox.commands:OUTBOX",
+    "outbox": "outbox:OUTBOX",
     "gateway": "gateway.commands:GATEWAY",
     "export": "analytics.commands:EXPORT",
     "query": "analytics.commands:QUERY",

@@ -59,6 +59,11 @@ def echo(text: str, *, err: bool = False, nl: bool = True) -> None:
     typer.echo(printable_lines(text), err=err, nl=nl)
 
 
+def note(text: str) -> None:
+    """Print a remark on standard error."""
+    echo(f"note: {text}", err=True)
+
+
 def show(
     rows: Sequence[Row], output: Output, *, none: str, columns: Sequence[str] | None = None
 ) -> None:

@@ -9,6 +9,7 @@ import os
 import re
 import signal
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn, TypeVar
 
 import typer
@@ -21,7 +22,7 @@ from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin, ClientError
+    from streamlog.client import Admin, Client, ClientError
     from streamlog.client.connections.cluster_metadata import CallPolicy
 
 ResultT = TypeVar("ResultT")
@@ -142,6 +143,13 @@ def admin_of(target: Target) -> Admin:
     from streamlog.client import Admin
 
     return Admin(**target.connection(), policy=policy())
+
+
+def client_of(target: Target, **changes: Any) -> Client:
+    """Return a client with the timeouts of a command. `changes` override fields of its policy."""
+    from streamlog.client import Client
+
+    return Client(**target.connection(), policy=replace(policy(), **changes))
 
 
 def run(work: Coroutine[Any, Any, ResultT], target: Target, *, reach: bool = True) -> ResultT:

@@ -11,7 +11,6 @@ from streamlog.adapters.grpc import connection_limits
 from streamlog.adapters.grpc import options as grpc_options
 from streamlog.adapters.http import operations_server
 from streamlog.cli.node import dev
-from streamlog.cli.outbox import table
 from streamlog.client.produce import record_encoder
 from streamlog.cluster import drain, group_members
 from streamlog.cluster.metadata import access, checks, moves, nodes
@@ -33,6 +32,7 @@ from streamlog.queues.queue import RECEIVERS_MAX
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.storage.segments import log_state
+from streamlog.tools.outbox import table
 from streamlog.tools.record_formats import input_lines
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "limits.md"

@@ -14,11 +14,11 @@ from uuid import uuid4
 import psycopg
 import pytest
 
-from streamlog.cli.outbox.batches import Batches
-from streamlog.cli.outbox.table import DEFINITION, Row, quoted
 from streamlog.client import Client
 from streamlog.storage.segments.log_state import PRODUCERS_MAX
 from streamlog.tools.local_cluster import LocalCluster, free_ports
+from streamlog.tools.outbox.batches import Batches
+from streamlog.tools.outbox.table import DEFINITION, Row, quoted
 
 STREAMLOG = sys.executable, "-m", "streamlog.cli.main"
 WAITING = "SELECT 1 FROM pg_locks WHERE NOT granted"
@@ -28,7 +28,7 @@ DISCONNECT = (
 STOPPING = """
 import asyncio, os, signal
 from streamlog.cli import main
-from streamlog.cli.outbox.reader import Batches, Table
+from streamlog.tools.outbox.reader import Batches, Table
 real = {step}
 async def stopping(*arguments):
     if arguments[-1]:

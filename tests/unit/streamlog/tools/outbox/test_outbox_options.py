@@ -2,9 +2,9 @@
 
 import pytest
 
-from streamlog.cli.outbox.batches import encoded
-from streamlog.cli.outbox.table import Row, connection_options, quoted
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.outbox.batches import encoded
+from streamlog.tools.outbox.table import Row, connection_options, quoted
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 

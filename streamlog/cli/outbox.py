@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 import typer
 
 from streamlog.cli.command import Command
-from streamlog.cli.remote import run
+from streamlog.cli.output import note
+from streamlog.cli.remote import client_of, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
@@ -46,11 +48,12 @@ def outbox(
         raise CommandFailed(
             "psycopg is not installed. In a clone of streamlog, run: pip install '.[all]'"
         ) from None
-    from streamlog.cli.outbox.sessions import read_outbox
-    from streamlog.cli.outbox.table import DEFINITION, connection_options, quoted
+    from streamlog.tools.outbox.sessions import read_outbox
+    from streamlog.tools.outbox.table import DEFINITION, connection_options, quoted
 
     if dsn and not print_sql:
-        run(read_outbox(connection_options(dsn), quoted(table), target), target)
+        new_client = partial(client_of, target, unknown_topic_wait_ms=0)
+        run(read_outbox(connection_options(dsn), quoted(table), new_client, note), target)
     else:
         typer.echo(DEFINITION.format(table=quoted(table)))
 

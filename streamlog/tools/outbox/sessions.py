@@ -5,19 +5,18 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from dataclasses import replace
+from collections.abc import Callable
 from typing import Any, Final
 
 import psycopg
 
-from streamlog.cli.outbox.batches import Batches
-from streamlog.cli.outbox.reader import RETRY_S, Reader, note
-from streamlog.cli.outbox.table import Table, TableChanged
-from streamlog.cli.remote import policy
-from streamlog.cli.target import Target
 from streamlog.client import Client
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
+from streamlog.tools.outbox.batches import Batches
+from streamlog.tools.outbox.reader import RETRY_S, Reader
+from streamlog.tools.outbox.table import Table, TableChanged
+from streamlog.tools.reporting import Note
 
 START_S: Final = 30.0
 """How long the first connection is tried when nothing says whether waiting helps."""
@@ -31,20 +30,21 @@ _TEMPORARY: Final = re.compile(
 )
 
 
-async def read_outbox(options: dict[str, Any], name: str, target: Target) -> None:
+async def read_outbox(
+    options: dict[str, Any], name: str, new_client: Callable[[], Client], note: Note
+) -> None:
     """Read the table until this is cancelled. Raises CommandFailed, ClientError."""
-    calls = replace(policy(), unknown_topic_wait_ms=0)
-    async with Client(**target.connection(), policy=calls) as client:
+    async with new_client() as client:
         batches = Batches(client)
         await batches.init_producer()
-        await _Sessions(options, name, batches).run()
+        await _Sessions(options, name, batches, lambda text: note(redact_urls(text))).run()
 
 
 class _Sessions:
     """One session after another. Once the table was usable, no database error ends the command."""
 
-    def __init__(self, options: dict[str, Any], name: str, batches: Batches) -> None:
-        self._options, self._name, self._batches = options, name, batches
+    def __init__(self, options: dict[str, Any], name: str, batches: Batches, note: Note) -> None:
+        self._options, self._name, self._batches, self._note = options, name, batches, note
         self._give_up_at_s = time.monotonic() + START_S
         self._has_started = False
         self._last_problem = ""
@@ -56,7 +56,7 @@ class _Sessions:
                 async with session:
                     await self._read(Table(session, self._name))
             except TableChanged:
-                note(f"{self._name} was recreated or altered; starting over")
+                self._note(f"{self._name} was recreated or altered; starting over")
                 continue
             except psycopg.Error as error:
                 self._failed(error)
@@ -66,13 +66,15 @@ class _Sessions:
         is_reader = await table.try_lock()
         self._has_started, self._last_problem = True, ""
         if not is_reader:
-            note(f"standing by: another reader has {table.name}")
+            self._note(f"standing by: another reader has {table.name}")
             while not await table.try_lock():
                 await asyncio.sleep(RETRY_S)
-        note(f"reading {table.name}")
+        self._note(f"reading {table.name}")
         if not table.has_order:
-            note("the column id is a uuid, so rows are not sent in the order of their inserts")
-        await Reader(table, self._batches).run()
+            self._note(
+                "the column id is a uuid, so rows are not sent in the order of their inserts"
+            )
+        await Reader(table, self._batches, self._note).run()
 
     def _failed(self, error: psycopg.Error) -> None:
         """Report an error once while it lasts. Raises CommandFailed if the start was wrong."""
@@ -82,7 +84,7 @@ class _Sessions:
         if not (self._has_started or self._may_pass(error)):
             raise CommandFailed(redact_urls(why)) from None
         if why != self._last_problem:
-            note(f"{why}; connecting again")
+            self._note(f"{why}; connecting again")
         self._last_problem = why
 
     def _may_pass(self, error: psycopg.Error) -> bool:

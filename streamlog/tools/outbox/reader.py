@@ -19,16 +19,15 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamlog.cli.outbox.batches import Batch, Batches, Content, as_bytes, content_of, encoded
-from streamlog.cli.outbox.table import ROW_BYTES_MAX, Locked, Row, RowId, Table
-from streamlog.cli.output import echo
 from streamlog.client import ClientError, TopicUnknown
 from streamlog.client.connections.cluster_metadata import TopicView
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.partitioning import default_partitioner
-from streamlog.model.redaction import redact_urls
 from streamlog.tools.concurrency import for_each
+from streamlog.tools.outbox.batches import Batch, Batches, Content, as_bytes, content_of, encoded
+from streamlog.tools.outbox.table import ROW_BYTES_MAX, Locked, Row, RowId, Table
+from streamlog.tools.reporting import Note
 
 POLL_S: Final = 0.1
 RETRY_S: Final = 2.0
@@ -36,11 +35,6 @@ HELD_MAX: Final = 10_000
 LOCKED_KEYS_MAX: Final = 100
 """When more rows of a batch are locked, its whole topic waits instead of each key."""
 LOCKED: Final = "another transaction has locked it; trying again"
-
-
-def note(text: str) -> None:
-    """Tell the operator something on standard error."""
-    echo(f"note: {redact_urls(text)}", err=True)
 
 
 @dataclass(slots=True, eq=False)
@@ -62,8 +56,8 @@ class _Move:
 class Reader:
     """Moves rows for as long as one database session lasts."""
 
-    def __init__(self, table: Table, batches: Batches) -> None:
-        self._table, self._batches = table, batches
+    def __init__(self, table: Table, batches: Batches, note: Note) -> None:
+        self._table, self._batches, self._note = table, batches, note
         self._held: dict[str | RowId, str] = {}
         """Topics and ids of rows that wait for the next retry, and why."""
         self._held_before: dict[str | RowId, str] = {}
@@ -238,7 +232,7 @@ class Reader:
                 if rest := [row for row in move.rows if row.id not in done_ids]:
                     await self._table.mark(rest, None)
                     if move.stored:
-                        note(
+                        self._note(
                             f"row {rest[0].id} was updated after an interrupted attempt to send it;"
                             " its new content follows in another record"
                         )
@@ -274,7 +268,7 @@ class Reader:
 
     def _hold(self, what: str | RowId, row: Row, why: str) -> None:
         if what not in self._held and self._held_before.get(what) != why:
-            note(f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}")
+            self._note(f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}")
         self._held.setdefault(what, why)
         if len(self._held) > HELD_MAX:
             raise CommandFailed(

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
-from streamlog.cli.outbox.table import Row
 from streamlog.client import Client, ConnectionLost
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
 from streamlog.client.connections.connection import LOG_SERVICE
@@ -22,6 +21,7 @@ from streamlog.client.records import Headers
 from streamlog.client.transport import TransportError
 from streamlog.model import batch as format_
 from streamlog.model.record_set import encode_payload, new_compressor
+from streamlog.tools.outbox.table import Row
 from streamlog.v1 import log_service_pb2 as pb
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.record_pb2 import RecordSet

@@ -1,1 +1,0 @@
-"""`streamlog outbox`: rows of a PostgreSQL table become records, each once (ADR 41)."""

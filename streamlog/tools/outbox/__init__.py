@@ -1,0 +1,1 @@
+"""Moves the rows of a PostgreSQL table into topics, for `streamlog outbox`."""

@@ -55,7 +55,7 @@ COMMANDS: Final = {
     "quota": "access.quotas:COMMANDS",
     "access": "access.check:COMMANDS",
     "config": "node.config:CONFIG",
-    "certs": "certs.commands:CERTS",
+    "certs": "certs:CERTS",
     "profile": "profile:PROFILE",
     "bench": "bench.bench:BENCH",
     "log": "log.commands:LOG",

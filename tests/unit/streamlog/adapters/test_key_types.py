@@ -11,7 +11,6 @@ import pytest
 from typer.testing import CliRunner
 
 from streamlog.adapters.tls.certificates import Certificates
-from streamlog.cli.certs.inspection import inspect
 from streamlog.cli.main import build
 from streamlog.client import Admin, Security, TlsFailed
 from streamlog.client.connections import tls as client_tls
@@ -19,6 +18,7 @@ from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.transport import TransportError
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
+from streamlog.tools.certs.inspection import inspect
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.openssl_certificates import KEYS, certify
 

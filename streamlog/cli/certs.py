@@ -125,11 +125,12 @@ def show(
 
     Exit code 1 when something is wrong, or one is due for renewal.
     """
-    from streamlog.cli.certs.inspection import inspect
+    from streamlog.tools.certs.inspection import inspect
 
     rows = inspect(path)
-    say(table(rows, [name for name in rows[0] if name != "issuer"]), rows, output)
-    if any(row["problems"].value for row in rows):
+    shown = [row | {"problems": "; ".join(row["problems"]) or None} for row in rows]
+    say(table(shown, [name for name in rows[0] if name != "issuer"]), rows, output)
+    if any(row["problems"] for row in rows):
         raise typer.Exit(EXIT_FAILED)
 
 

@@ -11,19 +11,19 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 from cryptography import x509
 
 from streamlog.adapters.tls.certificates import RENEW_BEFORE_MS, RENEW_BEFORE_SHARE
 from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
-from streamlog.cli.output import Cell, Row
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.certs.authority import issued_by, names_of
 from streamlog.tools.certs.directory import CAS, KINDS
 from streamlog.tools.certs.files import read_certificates, read_key
 
 
-def inspect(path: Path) -> list[Row]:
+def inspect(path: Path) -> list[dict[str, Any]]:
     """A row for each certificate of a file, or of a directory and its folders; one for all copies
     of a CA. Raises CommandFailed when there is no file to look at."""
     if path.is_file():
@@ -53,14 +53,14 @@ def inspect(path: Path) -> list[Row]:
     return rows
 
 
-def _row(file: Path, certificate: x509.Certificate | None, problems: list[str]) -> Row:
+def _row(file: Path, certificate: x509.Certificate | None, problems: list[str]) -> dict[str, Any]:
     return {
         "file": str(file),
         "subject": certificate and certificate.subject.rfc4514_string(),
         "names": [str(name.value) for name in names_of(certificate)] if certificate else [],
         "issuer": certificate and certificate.issuer.rfc4514_string(),
         "expires_at_ms": certificate and int(certificate.not_valid_after_utc.timestamp()) * 1_000,
-        "problems": Cell(problems, "; ".join(problems) or None),
+        "problems": problems,
     }
 
 

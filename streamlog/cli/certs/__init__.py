@@ -1,1 +1,0 @@
-"""`streamlog certs`: the CAs of a cluster, and certificates for its nodes and clients."""

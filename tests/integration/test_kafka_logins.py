@@ -14,8 +14,8 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from streamlog.adapters.identity.jwt_keys import LEEWAY_MS
-from streamlog.cli.node.dev_access import provide_api_key
 from streamlog.client.sync import Admin
+from streamlog.tools.dev_cluster.api_key import provide_api_key
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.node_processes import until

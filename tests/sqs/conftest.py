@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from streamlog.cli.node.dev_access import provide_api_key
 from streamlog.tools import local_cluster
+from streamlog.tools.dev_cluster.api_key import provide_api_key
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.processes.sqs_gateway import aws_variables, gateway
 

@@ -14,13 +14,13 @@ import typer
 
 from streamlog.cli.console import EXTRA, serving_console
 from streamlog.cli.http_endpoint import Endpoint, lacking_extra
-from streamlog.cli.node.client_warnings import ClientWarnings
-from streamlog.cli.node.dev_access import add_profile, provide_api_key, remove_profiles
-from streamlog.cli.node.kept_cluster import nodes_to_start, starts_secure
+from streamlog.cli.node.dev_profile import add_profile, remove_profiles
 from streamlog.cli.options import examples, whole_number
-from streamlog.cli.output import counted
+from streamlog.cli.output import counted, note
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.address import PORT_MAX
+from streamlog.tools.dev_cluster.client_warnings import ClientWarnings
+from streamlog.tools.dev_cluster.kept_cluster import nodes_to_start, starts_secure
 from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster
 
 NODES = 3
@@ -79,7 +79,7 @@ def register(application: typer.Typer) -> None:
         """Run a cluster and its console here until Ctrl-C."""
         if data_dir is not None:
             directory = data_dir.resolve()
-            count = nodes_to_start(directory, nodes) or NODES
+            count = nodes_to_start(directory, nodes, note) or NODES
             _run(count, directory, port, secure=starts_secure(directory, asked=secure))
             return
         with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
@@ -96,7 +96,13 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
     async def start() -> None:
         await cluster.start()
         if secure:
-            await provide_api_key(cluster)
+            from streamlog.client import ClientError
+            from streamlog.tools.dev_cluster.api_key import provide_api_key
+
+            try:
+                await provide_api_key(cluster)
+            except ClientError as error:  # The cluster is usable without a key.
+                note(f"no API key could be made with {cluster.password_file}: {error}")
 
     async def main() -> None:
         stop = process.stop_signal()

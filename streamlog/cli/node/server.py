@@ -11,13 +11,13 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.node.kept_cluster import refuse_several
 from streamlog.cli.node.settings import given, with_options
 from streamlog.cli.options import examples
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.process.resolved_settings import resolve, unknown_variables
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
+from streamlog.tools.dev_cluster.kept_cluster import refuse_several
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")

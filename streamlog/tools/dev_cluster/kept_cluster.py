@@ -11,16 +11,15 @@ import shlex
 from pathlib import Path
 from typing import Final
 
-import typer
-
-from streamlog.cli.output import counted
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import counted
+from streamlog.tools.reporting import Note
 
 IDENTITY: Final = "node.identity"
 OTHERWISE: Final = "for a new cluster take another directory"
 
 
-def nodes_to_start(directory: Path, asked: int | None) -> int | None:
+def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None:
     """How many nodes go on with the cluster that is there: as many as were asked for, else all of its
     own. Without a cluster: what was asked for.
 
@@ -51,12 +50,11 @@ def nodes_to_start(directory: Path, asked: int | None) -> int | None:
         )
     if count < newest:
         away = ", ".join(str(node) for node in nodes if node > count)
-        typer.echo(f"note: the cluster has {len(nodes)} nodes; it will miss {away}", err=True)
+        note(f"the cluster has {len(nodes)} nodes; it will miss {away}")
     elif count > newest:
-        typer.echo(
-            f"note: the cluster had {counted(len(nodes), 'node')}, others join it; its topics stay"
-            " where they are ('streamlog cluster rebalance')",
-            err=True,
+        note(
+            f"the cluster had {counted(len(nodes), 'node')}, others join it; its topics stay"
+            " where they are ('streamlog cluster rebalance')"
         )
     return count
 

@@ -1,5 +1,4 @@
-"""How others get into the cluster of `streamlog dev --secure`: commands by a profile, programs by an
-API key. Where one of them can not be had, the cluster runs all the same.
+"""Adds and removes the profile through which commands log in to `streamlog dev --secure`.
 
 The profile exists while the cluster runs. It never becomes the current one: commands find it by the
 addresses.
@@ -16,7 +15,7 @@ import typer
 
 from streamlog.cli import profiles
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.local_cluster import ADMIN, LocalCluster
+from streamlog.tools.local_cluster import LocalCluster
 
 PROFILE_PREFIX: Final = "streamlog-dev-"
 
@@ -46,24 +45,3 @@ def remove_profiles(cluster: LocalCluster) -> None:
                 rest = rest.without(name)
         if rest != known:
             profiles.save(path, rest)
-
-
-async def provide_api_key(cluster: LocalCluster) -> None:
-    """Have one of the admin in the token file: that of an earlier start, while it is valid."""
-    from streamlog.client import Admin, ClientError, Security
-    from streamlog.tools.certs import files
-
-    with suppress(ClientError, ValueError):
-        kept = Security(ca_file=cluster.ca_file, token_file=cluster.token_file)
-        async with Admin(cluster.bootstrap, security=kept) as admin:
-            await admin.who_am_i()
-            return
-    try:
-        async with Admin(cluster.bootstrap, security=cluster.security) as admin:
-            key = await admin.create_api_key(ADMIN, description="streamlog dev")
-    except ClientError as error:
-        typer.echo(
-            f"note: no API key could be made with {cluster.password_file}: {error}", err=True
-        )
-    else:
-        files.write(cluster.token_file, f"{key.token}\n".encode(), files.PRIVATE)

@@ -1,0 +1,19 @@
+"""Provides the API key through which programs log in to `streamlog dev --secure`."""
+
+from contextlib import suppress
+
+from streamlog.client import Admin, ClientError, Security
+from streamlog.tools.certs import files
+from streamlog.tools.local_cluster import ADMIN, LocalCluster
+
+
+async def provide_api_key(cluster: LocalCluster) -> None:
+    """Write an API key of the admin to the token file, unless it has a valid one. Raises ClientError."""
+    with suppress(ClientError, ValueError):
+        kept = Security(ca_file=cluster.ca_file, token_file=cluster.token_file)
+        async with Admin(cluster.bootstrap, security=kept) as admin:
+            await admin.who_am_i()
+            return
+    async with Admin(cluster.bootstrap, security=cluster.security) as admin:
+        key = await admin.create_api_key(ADMIN, description="streamlog dev")
+    files.write(cluster.token_file, f"{key.token}\n".encode(), files.PRIVATE)

@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from streamlog.cli.doctor import bundle
 from streamlog.cli.main import build
 from streamlog.client import (
     Acl,
@@ -28,6 +27,7 @@ from streamlog.client import (
 )
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools import debug_bundle
 from streamlog.tools.certs import directory, files
 from streamlog.tools.doctor.survey import Survey
 from streamlog.tools.local_cluster import LocalCluster
@@ -240,7 +240,7 @@ def test_a_bundle_has_no_secret_and_no_record(closed, as_admin):
 
 
 def test_of_a_long_log_the_last_whole_lines_are_kept(as_admin, monkeypatch):
-    monkeypatch.setattr(bundle, "LOG_BYTES_MAX", 10)
+    monkeypatch.setattr(debug_bundle, "LOG_BYTES_MAX", 10)
     lines = "first\n" * 1_000 + "last\n"
     Path("log").write_text(lines)
     reader, writer = os.pipe()

@@ -8,10 +8,10 @@ from io import BytesIO
 
 import pytest
 
-from streamlog.cli.doctor import bundle
 from streamlog.cli.main import main
 from streamlog.client import Admin, ClientError
 from streamlog.node.process.logs import EventFormatter
+from streamlog.tools import debug_bundle
 
 URL = "https://me:hunter2@127.0.0.1/x"
 TEXTS = [
@@ -58,6 +58,8 @@ def test_the_log_has_no_password_in_values_keys_or_tracebacks(text, as_json):
 
 
 def test_the_debug_bundle_has_no_password():
-    content = bundle._zipped({"log": "\n".join(TEXTS), "settings.json": dict.fromkeys(TEXTS, URL)})
+    content = debug_bundle.zipped(
+        {"log": "\n".join(TEXTS), "settings.json": dict.fromkeys(TEXTS, URL)}
+    )
     with zipfile.ZipFile(BytesIO(content)) as archive:
         assert not any(b"hunter2" in archive.read(name) for name in archive.namelist())

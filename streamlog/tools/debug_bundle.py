@@ -1,0 +1,121 @@
+"""Collects what somebody else needs to find a fault, for `streamlog debug bundle`.
+
+Nothing is asked for that holds credentials. What applications may have put into descriptions is
+left out by the name of its field, and all text passes the redaction of the nodes' logs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import os
+import platform
+import zipfile
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, Final
+
+from streamlog.client import Client
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.redaction import REDACTED
+from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.model.settings.quantity import MIB
+from streamlog.model.version import VERSION
+from streamlog.node.process.logs import redacted
+from streamlog.node.process.resolved_settings import read_file
+from streamlog.tools.doctor import Finding
+from streamlog.tools.doctor.checks import judge
+from streamlog.tools.doctor.survey import Survey
+
+LOG_BYTES_MAX: Final = 8 * MIB
+"""Of the end of each log."""
+_LEFT_OUT: Final = frozenset({"metadata", "labels", "key", "all_of", "any_of", "none_of"})
+"""Notes at committed offsets, labels and filters of queues."""
+
+
+async def collect(
+    connection: Mapping[str, Any], now: str, report: Callable[[list[Finding]], str]
+) -> dict[str, Any]:
+    """By the name in the file."""
+    async with Client(**connection) as client:
+        async with Survey.of(client) as survey:
+            facts = await survey.everything()
+        async with Survey.of(client) as more:
+            names, admin = [each.name for each in facts.topics], more.admin
+            topics = await more.ask_each("topic", names, admin.describe_topic)
+            moves, history = (None, None)
+            if facts.cluster is not None:
+                moves, history = await asyncio.gather(
+                    more.ask("moves", admin.list_moves), more.ask("traffic", admin.metric_history)
+                )
+    findings = judge(facts)
+    return {
+        "findings.txt": report(findings) + "\n",
+        "manifest.json": {
+            "collected_at": now,
+            "version": VERSION,
+            "python": platform.python_version(),
+            "platform": platform.platform(),
+            "bootstrap": connection["bootstrap"],
+            "principal": facts.principal,
+            "not_collected": _plain([*facts.gaps, *more.gaps]),
+        },
+        "findings.json": _plain(findings),
+        "cluster.json": facts.cluster and asdict(facts.cluster),
+        "nodes.json": _plain(facts.answers),
+        "replicas.json": _plain(facts.stored.values()),
+        "topics.json": [
+            asdict(topic) | {"config": {each.key: each.value for each in topic.config}}
+            for topic in topics.values()
+        ],
+        "moves.json": _plain(moves or ()),
+        "groups.json": _plain(facts.groups),
+        "queues.json": _plain(facts.queues),
+        "traffic.json": _plain(history or ()),
+    }
+
+
+def _plain(descriptions: Any) -> list[dict[str, Any]]:
+    def kept(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+        return {name: value for name, value in fields if name not in _LEFT_OUT}
+
+    return [asdict(each, dict_factory=kept) for each in descriptions]
+
+
+def log_tail(path: Path) -> str:
+    """Whole lines, also of a pipe: `--log <(journalctl -u streamlog)`."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(4_096)
+            if b"\0" in data:  # as at the start of every file that holds records
+                raise CommandFailed(f"--log {path} is not text; give a node's log", EXIT_USAGE)
+            if file.seekable():
+                file.seek(max(0, file.seek(0, os.SEEK_END) - LOG_BYTES_MAX))
+                data = file.read(LOG_BYTES_MAX)
+            else:
+                while more := file.read(LOG_BYTES_MAX):
+                    data = (data + more)[-LOG_BYTES_MAX:]
+    except OSError as error:
+        raise CommandFailed(f"--log {path}: {error.strerror}", EXIT_USAGE) from error
+    if len(data) == LOG_BYTES_MAX:
+        data = data.partition(b"\n")[2]
+    return data.decode(errors="backslashreplace")
+
+
+def settings_in(path: Path) -> dict[str, str]:
+    """Without comments; nobody knows what stands under an unknown name, or in place of a path."""
+    return {
+        key: value if key in NODE_SETTINGS and "password" not in key else REDACTED
+        for key, value in read_file(path).items()
+    }
+
+
+def zipped(parts: dict[str, Any]) -> bytes:
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, part in parts.items():
+            safe = redacted(part)
+            archive.writestr(name, safe if isinstance(safe, str) else json.dumps(safe, indent=1))
+    return content.getvalue()

@@ -19,9 +19,8 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any, Final
 
-from streamlog.cli.queues.crash_suspects import HeldMessages
-from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.queue_worker.crash_suspects import HeldMessages
 
 READY: Final = "ready"
 """A child reports this when it has imported the handler."""
@@ -36,7 +35,8 @@ LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries"
 class Assignment:
     """An assignment tells each process which handler to run on which queue, and how."""
 
-    target: Target
+    connection: Callable[[], dict[str, Any]]
+    """A function that can be pickled and returns the arguments with which a client connects."""
     queue: str
     handler: str
     concurrency: int
@@ -116,14 +116,14 @@ class _Worker:
         if any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__))):
             asyncio.run(self._run_async())
             return
-        with Queue(name=self._assignment.queue, **self._assignment.target.connection()) as queue:
+        with Queue(name=self._assignment.queue, **self._assignment.connection()) as queue:
             retire = self._stop_on_signals(queue.stop)
             queue.run(handler, on_stuck=retire, **self._options)
 
     async def _run_async(self) -> None:
         from streamlog.client import Queue
 
-        loop, connection = asyncio.get_running_loop(), self._assignment.target.connection()
+        loop, connection = asyncio.get_running_loop(), self._assignment.connection()
 
         def stop() -> None:
             if not loop.is_closed():

@@ -1,0 +1,154 @@
+"""Keeps the worker processes running.
+
+The handler runs only in child processes, also when there is just one. A child can be replaced when
+it crashes or when a handler hangs, which a thread cannot.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from multiprocessing import get_context
+from multiprocessing.connection import Connection, wait
+from multiprocessing.process import BaseProcess
+from types import FrameType
+from typing import Any, Final
+
+from streamlog.model.command_failure import EXIT_FAILED, EXIT_INTERRUPTED, CommandFailed
+from streamlog.model.text import counted
+from streamlog.tools.queue_worker.crash_suspects import HeldMessages, Suspects
+from streamlog.tools.queue_worker.worker_process import (
+    EXITING,
+    READY,
+    REPLACE,
+    Assignment,
+    run_worker_process,
+    stop_signals,
+)
+
+RESTART_PAUSE_S: Final = 1.0
+
+
+def _kill(child: BaseProcess) -> None:
+    """Kill a child and the subprocesses of its handlers."""
+    assert child.pid is not None
+    child.kill()
+    with suppress(ProcessLookupError, PermissionError):  # It may not have its own group yet.
+        os.killpg(child.pid, signal.SIGKILL)
+    child.join()
+
+
+class Supervisor:
+    """Starts the worker processes, replaces them, and stops them together."""
+
+    def __init__(self, assignment: Assignment, processes: int, say: Callable[[str], None]) -> None:
+        self._assignment, self._wanted, self._say = assignment, processes, say
+        self._context = get_context("spawn")  # gRPC does not survive a fork.
+        self._children: dict[BaseProcess, Connection] = {}
+        self._suspects = Suspects()
+        self._held: dict[BaseProcess, HeldMessages] = {}
+        self._ready: set[BaseProcess] = set()
+        self._retiring: set[BaseProcess] = set()
+        self._exiting: set[BaseProcess] = set()
+        self._signals = 0
+        self._is_stopping = self._was_announced = False
+        self._start_at_s = 0.0
+        self._exit_code = 0
+        self._failure: CommandFailed | None = None
+
+    def run(self) -> int:
+        """Return the exit code when all processes have ended. Raises CommandFailed."""
+        previous = {number: signal.signal(number, self._on_signal) for number in stop_signals()}
+        try:
+            while self._children or not self._is_stopping:
+                if self._signals > 1:
+                    return EXIT_INTERRUPTED
+                if self._signals and not self._is_stopping:
+                    self._stop()
+                    self._say("stopping: waiting for running handlers; repeat to end them")
+                self._start_missing()
+                # The timeout is for the signals, whose handler only counts them.
+                wait([each for each in self._children.values() if not each.closed], timeout=0.1)
+                for child in list(self._children):
+                    self._attend(child)
+        finally:
+            for child in self._children:
+                _kill(child)
+            for number, handler in previous.items():
+                signal.signal(number, handler)
+        if self._failure is not None:
+            raise self._failure
+        return self._exit_code
+
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        # A closing terminal can send SIGHUP twice, which is not a request to hurry.
+        if number != signal.SIGHUP or not self._signals:
+            self._signals += 1
+
+    def _stop(self) -> None:
+        self._is_stopping = True
+        for child in self._children:
+            child.terminate()
+
+    def _start_missing(self) -> None:
+        if self._is_stopping or time.monotonic() < self._start_at_s:
+            return
+        for _ in range(self._wanted - len(self._children)):
+            ours, theirs = self._context.Pipe()
+            held = HeldMessages(self._suspects, self._assignment.concurrency)
+            child = self._context.Process(
+                target=run_worker_process, args=(self._assignment, theirs, held)
+            )
+            child.start()
+            theirs.close()
+            self._children[child], self._held[child] = ours, held
+
+    def _attend(self, child: BaseProcess) -> None:
+        """Read what a child reports, and deal with its end."""
+        pipe, code = self._children[child], child.exitcode
+        try:
+            while not pipe.closed and pipe.poll():
+                self._on_report(child, pipe.recv())
+        except (EOFError, OSError):
+            pipe.close()
+        if code is None:
+            return
+        pipe.close()
+        del self._children[child]
+        held = self._held.pop(child)
+        has_crashed = child in self._ready and (code < 0 or child not in self._exiting)
+        if has_crashed:
+            held.note_crash()
+        is_replaced = has_crashed or child in self._retiring
+        self._ready.discard(child)
+        self._retiring.discard(child)
+        self._exiting.discard(child)
+        if self._is_stopping or self._signals:
+            return
+        why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
+        if is_replaced:
+            self._say(f"note: process {child.pid} {why}; starting another")
+            self._start_at_s = time.monotonic() + RESTART_PAUSE_S
+            return
+        if self._failure is None:
+            self._say(f"stopping: process {child.pid} {why}")
+        self._exit_code = EXIT_FAILED if code < 0 else code
+        self._stop()
+
+    def _on_report(self, child: BaseProcess, report: Any) -> None:
+        if report == REPLACE:
+            self._retiring.add(child)
+        elif report == EXITING:
+            self._exiting.add(child)
+        elif report != READY:
+            self._failure = self._failure or CommandFailed(*report)
+        else:
+            self._ready.add(child)
+            if len(self._ready) == self._wanted and not self._was_announced:
+                self._was_announced, each = True, self._assignment
+                processes = "1 process" if self._wanted == 1 else f"{self._wanted} processes"
+                handlers = counted(each.concurrency, "handler")
+                self._say(f"working on {each.queue}: {processes}, up to {handlers} in each")

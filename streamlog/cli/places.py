@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
@@ -13,7 +12,7 @@ from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import ID_MAX
 from streamlog.cli.remote import policy
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import Place
+from streamlog.model.places import Place, TopicChoice
 
 if TYPE_CHECKING:
     from streamlog.cli.target import Target
@@ -38,15 +37,6 @@ Topics = Annotated[
         autocompletion=complete_topics,
     ),
 ]
-
-
-@dataclass(frozen=True, slots=True)
-class TopicChoice:
-    """Partitions of a topic."""
-
-    topic: str
-    numbers: tuple[int, ...] | None
-    """Ascending, each once; None: all."""
 
 
 def parse_topics(texts: Iterable[str]) -> list[TopicChoice]:

@@ -9,14 +9,16 @@ The command line and the console read them here. What they pass:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal
 
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.time_units import check_unit
 
+RANGES_SHOWN_MAX: Final = 5
 OFFSET_MAX: Final = 2**63 - 1
 TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999."""
@@ -96,3 +98,32 @@ def clipped(offset: int, bounds: tuple[int, int]) -> int:
     """As far as the log reaches."""
     start, end = bounds
     return min(max(offset, start), end)
+
+
+@dataclass(frozen=True, slots=True)
+class TopicChoice:
+    """Partitions of a topic."""
+
+    topic: str
+    numbers: tuple[int, ...] | None
+    """Ascending, each once; None: all."""
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """From a place to another one, exclusive; `until` None: for ever."""
+
+    start: Place
+    until: Place | None = None
+
+
+def refuse_outside(place: Place, bounds: Mapping[tuple[str, int], tuple[int, int]]) -> None:
+    """Of several partitions an offset may lie outside of some, but not of all. Raises
+    CommandFailed."""
+    if place.kind != "offset" or not bounds:
+        return
+    if not any(start <= place.number <= end for start, end in bounds.values()):
+        ranges = [f"{t}/{p} has {start} to {end}" for (t, p), (start, end) in bounds.items()]
+        if len(ranges) > RANGES_SHOWN_MAX:
+            ranges[RANGES_SHOWN_MAX:] = ["..."]
+        raise CommandFailed(f"offset {place.number} is out of range: {', '.join(ranges)}")

@@ -5,6 +5,7 @@ The command line, the console and the doctor share these functions.
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 from collections.abc import Sequence
@@ -105,3 +106,13 @@ def first_of(refused: Sequence[str]) -> str:
     """What an error names of partitions."""
     more = len(refused) - REFUSED_SHOWN_MAX
     return ", ".join(refused[:REFUSED_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
+    """A field of a JSON object, and the one that says so when it is base64."""
+    if value is None:
+        return {field: None}
+    try:
+        return {field: value.decode()}
+    except UnicodeDecodeError:
+        return {field: base64.b64encode(value).decode(), f"{field}_encoding": "base64"}

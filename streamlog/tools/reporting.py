@@ -1,6 +1,8 @@
 """The interfaces through which a tool reports its progress. The command line implements them."""
 
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from dataclasses import dataclass
 from typing import Protocol
 
 Note = Callable[[str], None]
@@ -12,3 +14,20 @@ class Meter(Protocol):
 
     records: int
     size_bytes: int
+
+
+class Status(Protocol):
+    """A status is a line of text that the next one replaces."""
+
+    def show(self, text: str) -> None:
+        """Replace the line."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reporter:
+    """A reporter gives a tool its notes, status lines and meters."""
+
+    note: Note
+    status: Callable[[], AbstractContextManager[Status]]
+    meter: Callable[[int], AbstractAsyncContextManager[Meter]]
+    """Its argument is the total number of records."""

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import functools
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import ID_MAX, number_option
-from streamlog.cli.output import Output, OutputOption, counted, say, size_text
-from streamlog.cli.places import TopicChoice
-from streamlog.cli.remote import run
+from streamlog.cli.output import Output, OutputOption, counted, note, say, size_text
+from streamlog.cli.progress import Progress, StatusLine
+from streamlog.cli.records.positions import parse_range
+from streamlog.cli.remote import client_of, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import PLACES
+from streamlog.model.places import PLACES, TopicChoice
+from streamlog.tools.reporting import Reporter
+
+if TYPE_CHECKING:
+    from streamlog.tools.analytics.source import Source
 
 
 class FileFormat(StrEnum):
@@ -116,11 +122,10 @@ def export(
             f"--to {to} ends with none of {', '.join(_SUFFIXES)}; name the --format", EXIT_USAGE
         )
     _require("arrow", "pyarrow")
-    from streamlog.cli.analytics.export import export_topics
-    from streamlog.cli.analytics.partial_export import partial_export
-    from streamlog.cli.analytics.source import Source
+    from streamlog.tools.analytics.export import export_topics
+    from streamlog.tools.analytics.partial_export import partial_export
 
-    source = Source(target, start, value_form, keep_invalid)
+    source = _source(target, start, value_form, keep_invalid)
     numbers = tuple(sorted(set(partitions or ()))) or None
     choices = [TopicChoice(name, numbers) for name in sorted(set(topics))]
     request = " ".join(
@@ -131,7 +136,7 @@ def export(
             *(["--keep-invalid"] if keep_invalid else []),
         ]
     )
-    with partial_export(to, request, overwrite=overwrite, start_over=start_over) as partial:
+    with partial_export(to, request, note, overwrite=overwrite, start_over=start_over) as partial:
         records = run(export_topics(source, choices, file_format, partial), target)
     size_bytes = to.stat().st_size
     say(
@@ -165,10 +170,20 @@ def query(
     does.
     """
     _require("query", "pyarrow", "duckdb")
-    from streamlog.cli.analytics.query import run_query
-    from streamlog.cli.analytics.source import Source
+    from streamlog.cli.analytics.results import print_rows
+    from streamlog.tools.analytics.query import run_query
 
-    run(run_query(Source(target, start, value_form, keep_invalid), sql, output), target)
+    source = _source(target, start, value_form, keep_invalid)
+    run(run_query(source, sql, output, functools.partial(print_rows, output=output)), target)
+
+
+def _source(target: Target, start: str, value_form: str, keep_invalid: bool) -> Source:
+    from streamlog.cli.analytics.value_forms import parse_values
+    from streamlog.tools.analytics.source import Source
+
+    span, values = parse_range("--from", start), parse_values(value_form)
+    reporter = Reporter(note, StatusLine, Progress)
+    return Source(lambda: client_of(target), span, values, keep_invalid, reporter)
 
 
 def _require(extra: str, *packages: str) -> None:

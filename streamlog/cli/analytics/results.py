@@ -1,4 +1,4 @@
-"""The rows of a query, printed. DuckDB makes the text of its many types."""
+"""Prints the rows of a query as a table, CSV or JSON."""
 
 from __future__ import annotations
 
@@ -6,40 +6,16 @@ import csv
 import io
 import json
 import sys
-from collections.abc import Generator, Sequence
-from typing import Final
+from collections.abc import Sequence
 
-import duckdb
-import pyarrow as pa
-
-from streamlog.cli.escaping import csv_cell, printable_lines
+from streamlog.cli.escaping import printable_lines
 from streamlog.cli.output import aligned
-
-Row = Sequence[str | None]
-
-ROWS_AT_ONCE: Final = 10_000
-"""The columns of a table are aligned within so many."""
+from streamlog.model.csv_escaping import csv_cell
 
 
-def text_rows(result: duckdb.DuckDBPyRelation, output: str) -> Generator[list[Row], None, None]:
-    """Run the query; each cell is text, or JSON text. Raises duckdb.Error."""
-    cells = []
-    for number, kind in enumerate(map(str, result.types), 1):
-        cell = f"#{number}"  # a name may be there twice
-        if kind == "BLOB":
-            cell = f"coalesce(try(decode({cell})), {cell}::varchar)"
-        elif kind in ("FLOAT", "DOUBLE") and output == "json":  # which has no NaN
-            cell = f"if(isfinite({cell}), to_json({cell}), to_json({cell}::varchar))"
-        cells.append(f"to_json({cell})" if output == "json" else f"{cell}::varchar")
-    try:
-        with result.project(", ".join(cells)).to_arrow_reader(ROWS_AT_ONCE) as batches:
-            for batch in filter(len, batches):
-                yield list(zip(*(column.to_pylist() for column in batch.columns), strict=True))
-    except (OSError, pa.ArrowException) as error:  # DuckDB's, as Arrow hands it on
-        raise duckdb.Error(str(error)) from None
-
-
-def print_rows(names: Sequence[str], rows: Sequence[Row], output: str, *, is_first: bool) -> None:
+def print_rows(
+    names: Sequence[str], rows: Sequence[Sequence[str | None]], is_first: bool, *, output: str
+) -> None:
     """Print the next rows of `text_rows`."""
     text = io.StringIO()
     lines = [names, *rows] if is_first else rows

@@ -18,10 +18,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from streamlog.cli.escaping import TEXT_MARK
 from streamlog.cli.places import Offsets
 from streamlog.files.small_files import UnusableFile, decode_text
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.csv_escaping import TEXT_MARK
 from streamlog.model.places import OFFSET_MAX
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024

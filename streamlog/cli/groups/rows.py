@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
-from streamlog.cli.escaping import csv_cell, printable
+from streamlog.cli.escaping import printable
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
+from streamlog.model.csv_escaping import csv_cell
 from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of
 
 if TYPE_CHECKING:

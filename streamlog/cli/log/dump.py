@@ -11,12 +11,12 @@ from google.protobuf.message import DecodeError, Message
 from replication.types import METADATA_GROUP
 from streamlog.cli.escaping import printable
 from streamlog.cli.output import echo
-from streamlog.cli.records.printer import text_of
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
+from streamlog.model.text import text_of
 from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
 
 

@@ -16,13 +16,13 @@ from streamlog.cli.escaping import printable
 from streamlog.cli.options import number_option
 from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
 from streamlog.cli.records.positions import parse_time
-from streamlog.cli.records.printer import text_of
 from streamlog.cli.records.produce import parse_header
 from streamlog.cli.remote import ResultT, policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
 from streamlog.model.settings.quantity import parse_quantity
+from streamlog.model.text import text_of
 
 if TYPE_CHECKING:
     from streamlog.client import Client, ScheduledMessage

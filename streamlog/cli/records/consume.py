@@ -12,10 +12,9 @@ import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.options import ID_MAX, examples, fields, whole_number
-from streamlog.cli.places import TopicChoice
 from streamlog.cli.records.consuming import RangeConsumption, tell_reset
 from streamlog.cli.records.group_consuming import GroupConsumption, first_position, tell_partitions
-from streamlog.cli.records.positions import Range, parse_range
+from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import (
     LETTERS,
     Printer,
@@ -27,7 +26,7 @@ from streamlog.cli.records.printer import (
 from streamlog.cli.remote import admin_of, on_cluster, policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import PLACES, Place
+from streamlog.model.places import PLACES, Place, Range, TopicChoice
 
 DEFAULT_TEMPLATE = r"%v\n"
 

@@ -11,10 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from streamlog.cli.places import Bounds, TopicChoice, bounds_of, offsets_at, pairs_of
-from streamlog.cli.records.positions import Range
-from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import Place, clipped
+from streamlog.cli.places import Bounds, bounds_of, offsets_at, pairs_of
+from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
 
 if TYPE_CHECKING:
     from streamlog.cli.records.printer import Printer
@@ -26,7 +24,6 @@ POLL_MS: Final = 500
 RECORDS_AT_ONCE: Final = 5_000
 GROWTH_CHECK_S: Final = 3.0
 """How often somebody who waits for new records looks for new partitions."""
-RANGES_SHOWN_MAX: Final = 5
 """Partitions that an error names."""
 
 
@@ -135,18 +132,6 @@ class RangeConsumption(Consumption):
             return  # the next time
         if len(pairs) > len(self._consumer.assignment):
             self._consumer.assign(pairs, start="earliest")
-
-
-def refuse_outside(place: Place, bounds: Bounds) -> None:
-    """Of several partitions an offset may lie outside of some, but not of all. Raises
-    CommandFailed."""
-    if place.kind != "offset" or not bounds:
-        return
-    if not any(start <= place.number <= end for start, end in bounds.values()):
-        ranges = [f"{t}/{p} has {start} to {end}" for (t, p), (start, end) in bounds.items()]
-        if len(ranges) > RANGES_SHOWN_MAX:
-            ranges[RANGES_SHOWN_MAX:] = ["..."]
-        raise CommandFailed(f"offset {place.number} is out of range: {', '.join(ranges)}")
 
 
 def tell_reset(reset: PositionReset) -> None:

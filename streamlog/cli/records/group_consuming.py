@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.cli.output import echo, partitions_text
 from streamlog.cli.records.consuming import Consumption
-from streamlog.cli.records.positions import Range
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.places import Range
 
 if TYPE_CHECKING:
     from streamlog.cli.records.printer import Printer

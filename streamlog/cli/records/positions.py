@@ -10,14 +10,13 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, TypeVar
 
 import typer
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import AGO, WORDS, Place, Zoned, read_place, read_time
+from streamlog.model.places import AGO, WORDS, Place, Range, Zoned, read_place, read_time
 
 _Read = TypeVar("_Read")
 _UNTIL: Final = re.compile(
@@ -25,14 +24,6 @@ _UNTIL: Final = re.compile(
 )
 """What may stand behind the colon of any place; times have colons of their own."""
 _OFFSETS: Final = re.compile(r"(start|earliest|beginning|oldest|[0-9]+):([0-9]+)", re.IGNORECASE)
-
-
-@dataclass(frozen=True, slots=True)
-class Range:
-    """From a place to another one, exclusive; `until` None: for ever."""
-
-    start: Place
-    until: Place | None = None
 
 
 def parse_range(option: str, text: str, now_ms: int | None = None) -> Range:

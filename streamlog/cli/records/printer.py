@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from streamlog.cli.escaping import printable_lines
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import text_of
 from streamlog.tools.record_formats.template import Field, Literal, Piece, parse_template, unescape
 
 if TYPE_CHECKING:
@@ -82,16 +83,6 @@ def json_fields(record: ConsumerRecord) -> dict[str, Any]:
         **text_of("value", record.value),
         "headers": [{"name": name, **text_of("value", value)} for name, value in record.headers],
     }
-
-
-def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
-    """A field of a JSON object, and the one that says so when it is base64."""
-    if value is None:
-        return {field: None}
-    try:
-        return {field: value.decode()}
-    except UnicodeDecodeError:
-        return {field: base64.b64encode(value).decode(), f"{field}_encoding": "base64"}
 
 
 _PLAIN: Final[Mapping[str, Printer]] = {

@@ -10,11 +10,11 @@ from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
 from streamlog.cli.options import ID_MAX, DryRun, Yes, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say, table
-from streamlog.cli.places import Bounds, Offsets, TopicChoice, bounds_of, offsets_at, pairs_of
+from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at, pairs_of
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import PLACES, Place, clipped
+from streamlog.model.places import PLACES, Place, TopicChoice, clipped
 from streamlog.model.text import first_of
 
 if TYPE_CHECKING:

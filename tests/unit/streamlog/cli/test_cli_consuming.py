@@ -12,7 +12,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.places import TopicChoice
 from streamlog.cli.records.consuming import RangeConsumption, tell_reset
 from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import template_printer
@@ -26,6 +25,7 @@ from streamlog.client import (
     TopicPartition,
 )
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.places import TopicChoice
 
 Logs = dict[TopicPartition, list[int]]
 """Offsets of the records of each partition; their times are ten times as much."""

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from streamlog.cli.records.positions import Range, parse_place, parse_range, parse_time
+from streamlog.cli.records.positions import parse_place, parse_range, parse_time
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import Place
+from streamlog.model.places import Place, Range
 
 NOW_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.analytics.file_formats import encode
-from streamlog.cli.escaping import csv_cell, printable
+from streamlog.cli.escaping import printable
 from streamlog.cli.output import log_words, table
+from streamlog.model.csv_escaping import csv_cell
+from streamlog.tools.analytics.file_formats import encode
 
 
 def test_only_what_a_terminal_would_obey_is_escaped():

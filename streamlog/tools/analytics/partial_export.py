@@ -21,10 +21,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import typer
-
 from streamlog.client import Split
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.reporting import Note
 
 VERSION: Final = 1
 _START_OVER: Final = "--start-over discards it"
@@ -120,7 +119,7 @@ class PartialExport:
 
 @contextmanager
 def partial_export(
-    destination: Path, request: str, *, overwrite: bool, start_over: bool
+    destination: Path, request: str, note: Note, *, overwrite: bool, start_over: bool
 ) -> Iterator[PartialExport]:
     """A new export, or the unfinished one; the folder stays only if there is something to resume.
 
@@ -147,10 +146,7 @@ def partial_export(
         ) from error
     finally:
         if partial.checkpoint is not None:
-            typer.echo(
-                f"note: {partial.folder} keeps what is done; the same command resumes it, {_START_OVER}",
-                err=True,
-            )
+            note(f"{partial.folder} keeps what is done; the same command resumes it, {_START_OVER}")
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
@@ -10,17 +11,16 @@ from typing import Final
 
 import pyarrow as pa
 import pyarrow.parquet
-import typer
 
-from streamlog.cli.analytics.file_formats import encode, row_groups
-from streamlog.cli.analytics.partial_export import Checkpoint, PartialExport
-from streamlog.cli.analytics.source import Source
-from streamlog.cli.analytics.threads import in_thread
-from streamlog.cli.output import counted
-from streamlog.cli.places import TopicChoice
-from streamlog.cli.progress import Progress, StatusLine
 from streamlog.client.arrow.values import Layout, Values
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.places import TopicChoice
+from streamlog.model.text import counted
+from streamlog.tools.analytics.file_formats import encode, row_groups
+from streamlog.tools.analytics.partial_export import Checkpoint, PartialExport
+from streamlog.tools.analytics.source import Source
+from streamlog.tools.analytics.threads import in_thread
+from streamlog.tools.reporting import Reporter
 
 CHECKPOINT_EVERY_S: Final = 1.0
 
@@ -39,15 +39,17 @@ async def export_topics(
                 state = Checkpoint(partial.request, splits, _fields(values))
             else:
                 values = _resumed_values(source, state)
-                typer.echo(f"note: resuming after {counted(state.records, 'record')}", err=True)
+                source.reporter.note(f"resuming after {counted(state.records, 'record')}")
             reading = client.read_splits(state.splits)
             async with aclosing(
                 reading.iter_arrow(values, keep_invalid=source.keep_invalid)
             ) as batches:
-                await _append(batches, file_format, partial, state)
+                await _append(batches, file_format, partial, state, source.reporter)
         state.result = partial.data.name
         if file_format == "parquet":
-            await _convert(partial, Layout(values, source.keep_invalid).schema, state.records)
+            await _convert(
+                partial, Layout(values, source.keep_invalid).schema, state.records, source.reporter
+            )
             state.result = partial.converted.name
         partial.save(state)
     partial.publish(state.result)
@@ -73,6 +75,7 @@ async def _append(
     file_format: str,
     partial: PartialExport,
     state: Checkpoint,
+    reporter: Reporter,
 ) -> None:
     """Append what is left, and keep `state` in step with it."""
     left = {(split.topic, split.partition): split for split in state.splits}
@@ -92,23 +95,27 @@ async def _append(
 
     due_s = 0.0
     with partial.open_data() as data:
-        async with Progress(sum(split.end - split.start for split in state.splits)) as progress:
+        async with reporter.meter(
+            sum(split.end - split.start for split in state.splits)
+        ) as progress:
             async for batch in batches:
                 await in_thread(functools.partial(write, batch))
                 progress.records += len(batch)
                 progress.size_bytes += batch.nbytes
-                if progress.seconds >= due_s:
+                if time.monotonic() >= due_s:
                     await in_thread(save)
-                    due_s = progress.seconds + CHECKPOINT_EVERY_S
+                    due_s = time.monotonic() + CHECKPOINT_EVERY_S
     left.clear()
     await in_thread(save)
 
 
-async def _convert(partial: PartialExport, schema: pa.Schema, records: int) -> None:
+async def _convert(
+    partial: PartialExport, schema: pa.Schema, records: int, reporter: Reporter
+) -> None:
     groups, written = row_groups(partial.data), 0
     try:
         with (
-            StatusLine() as status,
+            reporter.status() as status,
             # By its name, pyarrow would take "12:00.parquet" for a URI.
             partial.converted.open("wb") as file,
             pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,

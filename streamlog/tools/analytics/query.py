@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import re
 import tempfile
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, NoReturn
@@ -20,14 +20,12 @@ from typing import Final, NoReturn
 import duckdb
 import pyarrow as pa
 
-from streamlog.cli.analytics.results import print_rows, text_rows
-from streamlog.cli.analytics.source import Source
-from streamlog.cli.analytics.threads import in_thread
-from streamlog.cli.output import echo
-from streamlog.cli.places import TopicChoice
 from streamlog.client import Client, ClientError
 from streamlog.client.arrow.values import InvalidValue, Layout, Values
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
+from streamlog.model.places import TopicChoice
+from streamlog.tools.analytics.source import Source
+from streamlog.tools.analytics.threads import in_thread
 
 _MISSING_TABLE: Final = re.compile(r'Table with name "?(.+?)"? does not exist')
 _CATALOG_NAMES: Final = re.compile(
@@ -42,6 +40,8 @@ _CATALOG_COLUMNS: Final = re.compile(
     re.IGNORECASE,
 )
 """These may list their columns too."""
+ROWS_AT_ONCE: Final = 10_000
+"""The columns of a table are aligned within so many."""
 SAMPLE_RECORDS: Final = 1_000
 """A list of all tables takes a topic's fields from this many of each partition's last records."""
 _SILENT: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
@@ -55,10 +55,13 @@ _SETTINGS: Final = {
 _PLAIN: Final = Layout("bytes", keep_invalid=False).schema
 """The columns of a topic whose values are not unfolded."""
 
+Row = Sequence[str | None]
+PrintRows = Callable[[Sequence[str], Sequence[Row], bool], None]
+"""It takes the names of the columns, some rows, and whether they are the result's first."""
 Batches = AsyncGenerator[pa.RecordBatch, None]
 
 
-async def run_query(source: Source, sql: str, output: str) -> None:
+async def run_query(source: Source, sql: str, output: str, print_rows: PrintRows) -> None:
     """Print the result of each statement. Raises CommandFailed, ClientError."""
     async with source.connect() as client:
         with (
@@ -66,7 +69,7 @@ async def run_query(source: Source, sql: str, output: str) -> None:
             duckdb.connect(config={**_SETTINGS, "temp_directory": spill}) as database,
         ):
             database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
-            await _Query(source, client, database, sql).run(output)
+            await _Query(source, client, database, sql).run(output, print_rows)
 
 
 class _Table:
@@ -96,14 +99,14 @@ class _Query:
         self._failure: Exception | None = None
         """Of a scan; DuckDB hands on only its text."""
 
-    async def run(self, output: str) -> None:
+    async def run(self, output: str, print_rows: PrintRows) -> None:
         try:
             for statement in self._statements():
                 if any(each.search(statement.query) for each in (_CATALOG_NAMES, _CATALOG_COLUMNS)):
                     await self._add_all_topics()
                 result = await self._bind(statement)
                 if result is not None and statement.type not in _SILENT:
-                    await self._print(result, output)
+                    await self._print(result, output, print_rows)
         except duckdb.Error as error:
             raise self._failure or _told(error) from None
         finally:
@@ -165,14 +168,16 @@ class _Query:
         async with self._client.admin() as admin:
             topics = [each.name for each in await admin.list_topics()]
         if not topics:
-            echo("note: there is no topic that you may see, so there is no table", err=True)
+            self._source.reporter.note("there is no topic that you may see, so there is no table")
         taken = {name.lower(): name for (name,) in self._database.sql("show tables").fetchall()}
         with_fields = _CATALOG_COLUMNS.search(self._sql) is not None
         for topic in topics:
             if topic.lower() in taken:
                 if taken[topic.lower()] != topic:
                     other = taken[topic.lower()]
-                    echo(f"note: {topic} is not listed: SQL can not tell it from {other}", err=True)
+                    self._source.reporter.note(
+                        f"{topic} is not listed: SQL can not tell it from {other}"
+                    )
                 continue
             taken[topic.lower()] = topic
             if re.search(rf"(?<![\w-]){re.escape(topic)}(?![\w-])", self._sql, re.IGNORECASE):
@@ -206,7 +211,7 @@ class _Query:
         except InvalidValue:
             return _PLAIN
         except (ClientError, CommandFailed, ValueError) as error:
-            echo(f"note: the fields of {topic} are not listed: {error}", err=True)
+            self._source.reporter.note(f"the fields of {topic} are not listed: {error}")
             return _PLAIN
         return Layout(values, self._source.keep_invalid).schema
 
@@ -234,12 +239,14 @@ class _Query:
         for request in self._scans.values():
             request.cancel()
 
-    async def _print(self, result: duckdb.DuckDBPyRelation, output: str) -> None:
+    async def _print(
+        self, result: duckdb.DuckDBPyRelation, output: str, print_rows: PrintRows
+    ) -> None:
         batches = text_rows(result, output)
         is_first = True
         try:
             while (rows := await in_thread(lambda: next(batches, []), self._interrupt)) or is_first:
-                print_rows(result.columns, rows, output, is_first=is_first)
+                print_rows(result.columns, rows, is_first)
                 is_first = False
         finally:
             await in_thread(batches.close, self._interrupt)
@@ -253,3 +260,21 @@ def _told(error: duckdb.Error) -> CommandFailed:
     return CommandFailed(
         message, EXIT_USAGE if isinstance(error, duckdb.ProgrammingError) else EXIT_FAILED
     )
+
+
+def text_rows(result: duckdb.DuckDBPyRelation, output: str) -> Generator[list[Row], None, None]:
+    """Run the query; each cell is text, or JSON text. Raises duckdb.Error."""
+    cells = []
+    for number, kind in enumerate(map(str, result.types), 1):
+        cell = f"#{number}"  # a name may be there twice
+        if kind == "BLOB":
+            cell = f"coalesce(try(decode({cell})), {cell}::varchar)"
+        elif kind in ("FLOAT", "DOUBLE") and output == "json":  # which has no NaN
+            cell = f"if(isfinite({cell}), to_json({cell}), to_json({cell}::varchar))"
+        cells.append(f"to_json({cell})" if output == "json" else f"{cell}::varchar")
+    try:
+        with result.project(", ".join(cells)).to_arrow_reader(ROWS_AT_ONCE) as batches:
+            for batch in filter(len, batches):
+                yield list(zip(*(column.to_pylist() for column in batch.columns), strict=True))
+    except (OSError, pa.ArrowException) as error:  # DuckDB's, as Arrow hands it on
+        raise duckdb.Error(str(error)) from None

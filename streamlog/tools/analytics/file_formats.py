@@ -18,10 +18,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
-from streamlog.cli.escaping import FORMULA, NUMBER, TEXT_MARK, csv_cell
-from streamlog.cli.records.printer import text_of
 from streamlog.client.arrow.batches import SCHEMA
 from streamlog.client.arrow.values import column_names
+from streamlog.model.csv_escaping import FORMULA, NUMBER, TEXT_MARK, csv_cell
+from streamlog.model.text import text_of
 
 ROW_GROUP_BYTES: Final = 64 * 1024 * 1024
 """In memory."""

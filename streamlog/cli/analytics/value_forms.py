@@ -1,0 +1,64 @@
+"""Parses `--values`, which says how the value of a record becomes columns."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import pyarrow as pa
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
+
+from streamlog.client.arrow.values import Values
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import first_of
+
+_TYPES: Final = {
+    "string": pa.string(),
+    "int64": pa.int64(),
+    "uint64": pa.uint64(),
+    "float64": pa.float64(),
+    "bool": pa.bool_(),
+    "timestamp": pa.timestamp("us", "UTC"),
+}
+
+
+def parse_values(text: str) -> Values:
+    form, _, rest = text.partition(":")
+    if text in ("bytes", "json"):
+        return text
+    if form == "json":
+        return pa.schema(map(_field, rest.split(",")))
+    if form == "protobuf" and ":" in rest:
+        return _message(*rest.rsplit(":", 1))
+    raise _wrong(f"{text!r} is none of bytes, json, json:NAME=TYPE,... and protobuf:FILE:MESSAGE")
+
+
+def _field(text: str) -> pa.Field:
+    name, _, kind = map(str.strip, text.rpartition("="))
+    if not name or kind not in _TYPES:
+        raise _wrong(f"{text!r} is not NAME=TYPE; types are {', '.join(_TYPES)}")
+    return pa.field(name, _TYPES[kind])
+
+
+def _message(path: str, name: str) -> type[Message]:
+    pool = DescriptorPool()
+    try:
+        files = FileDescriptorSet.FromString(Path(path).read_bytes()).file
+        for file in files:
+            pool.Add(file)
+    except (OSError, DecodeError, TypeError) as error:
+        raise _wrong(
+            f"{path} is no descriptor set ({error}); 'protoc --include_imports -o FILE' writes one"
+        ) from None
+    try:
+        return GetMessageClass(pool.FindMessageTypeByName(name))
+    except KeyError:
+        names = [f"{f.package}.{m.name}".lstrip(".") for f in files[::-1] for m in f.message_type]
+        raise _wrong(f"{path} has no message {name!r}, but {first_of(names)}") from None
+
+
+def _wrong(problem: str) -> CommandFailed:
+    return CommandFailed(f"--values: {problem}", EXIT_USAGE)

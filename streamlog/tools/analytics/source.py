@@ -1,0 +1,76 @@
+"""What `export` and `query` read: from their options to splits, columns and record batches."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from typing import Final
+
+from streamlog.client import Client, Split
+from streamlog.client.arrow.values import InvalidValue, Values
+from streamlog.client.operate.places import offsets_at
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
+from streamlog.tools.reporting import Reporter
+
+STATUS_EVERY_S: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A cluster, and the options that say what to read of it."""
+
+    new_client: Callable[[], Client]
+    range: Range
+    values: Values
+    keep_invalid: bool
+    reporter: Reporter
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[Client]:
+        """A client; an invalid value is told with the command line's ways out."""
+        try:
+            async with self.new_client() as client:
+                yield client
+        except InvalidValue as error:
+            raise CommandFailed(
+                f"{error.problem}; --keep-invalid puts such values into the column invalid_value,"
+                " --values bytes leaves all as they are"
+            ) from error
+
+    async def splits(self, client: Client, choices: Sequence[TopicChoice]) -> list[Split]:
+        """One for each partition. Raises CommandFailed, ClientError, ValueError."""
+        logs = {
+            (log.topic, log.partition): log
+            for choice in choices
+            for log in await client.read(choice.topic, partitions=choice.numbers).splits()
+        }
+        bounds = {pair: (log.start, log.end) for pair, log in logs.items()}
+        refuse_outside(self.range.start, bounds)
+        async with client.admin() as admin:
+            starts = await offsets_at(admin, client.consumer, self.range.start, bounds)
+            ends = await offsets_at(
+                admin, client.consumer, self.range.until or Place("end"), bounds
+            )
+        splits = []
+        for pair, log in logs.items():
+            start = clipped(starts[pair], bounds[pair])
+            splits.append(replace(log, start=start, end=clipped(ends[pair], (start, log.end))))
+        return splits
+
+    async def values_of(self, client: Client, splits: Sequence[Split]) -> Values:
+        """`values`, with the schema of these splits in place of "json"."""
+        if self.values != "json":
+            return self.values
+        reading = client.read_splits(splits)
+        finding = asyncio.create_task(reading.json_schema(keep_invalid=self.keep_invalid))
+        try:
+            with self.reporter.status() as status:
+                while not (await asyncio.wait([finding], timeout=STATUS_EVERY_S))[0]:
+                    status.show(f"finding the fields of the values: {reading.progress.share:.0%}")
+        finally:
+            finding.cancel()
+            await asyncio.wait([finding])
+        return finding.result()

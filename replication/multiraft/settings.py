@@ -36,7 +36,6 @@ _RANGES: dict[str, tuple[float, float]] = {
     "install_window_bytes": (64 << 10, 8 << 20),
     "install_snapshot_bytes_max": (1 << 10, 1 << 30),
     "announced_groups_max": (1, 10_000_000),
-    "disk_full_pause_ms": (1, 60_000),
 }
 
 
@@ -90,8 +89,6 @@ class ReplicationSettings:
     """The size of the largest snapshot that is accepted from a leader."""
     announced_groups_max: int = 1_000_000
     """The most groups whose announced leaders are remembered. The oldest entry is evicted first."""
-    disk_full_pause_ms: float = 1_000.0
-    """How long entries are refused without checking the disk, after a full disk refused one."""
 
     def __post_init__(self) -> None:
         for field in fields(self):

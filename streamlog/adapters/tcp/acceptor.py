@@ -34,6 +34,8 @@ TLS_HANDSHAKE: Final = b"\x16"
 _BACKLOG: Final = 1_024
 _PORT_ATTEMPTS: Final = 16
 
+_HUNG_UP: Final = "it hung up in the handshake; it may not trust this node's CA, or have timed out"
+
 _LOG = logging.getLogger(__name__)
 
 
@@ -128,7 +130,7 @@ class Acceptor(ABC):
         except TimeoutError:
             self.refused(host, f"no handshake within {self._timeout_ms} ms (handshake.timeout.ms)")
         except ConnectionError:
-            self.refused(host, "it hung up in the handshake: does it trust this node's CA?")
+            self.refused(host, _HUNG_UP)
         except OSError as error:
             self.refused(host, reason_of(error))
         except Exception:

@@ -1,8 +1,8 @@
-"""What public methods are given, checked where it comes in.
+"""Validates the arguments of public methods at the point where they enter the client.
 
-A wrong argument is the error of the call that brought it, and of no other: it never gets as far as
-what calls share (metadata, batches, streams). Errors name the argument, its value and what is
-allowed: TypeError for a value of a wrong kind, ValueError for one out of its range.
+An invalid argument fails only the call that passed it. It never reaches shared state such as
+metadata, batches or streams. Each error names the argument, its value and what is allowed. A wrong
+type raises TypeError, and a value out of range raises ValueError.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _PAIRS: Final = (tuple, list)
 OFFSET_MAX: Final = 2**63 - 1
 
 Partitions = tuple[str, int] | Collection[tuple[str, int]]
-"""Of several: one pair, or a collection of pairs."""
+"""One (topic, number) pair, or a collection of pairs."""
 
 TimeMs = int | datetime
 """Unix milliseconds, or a datetime that knows its time zone."""
@@ -48,7 +48,7 @@ def as_ms(duration: Milliseconds | None) -> float | None:
 def check_range(
     name: str, value: Any, low: float, high: float, *, zero: bool = False, none: bool = False
 ) -> None:
-    """Raises when the number is out of its range; `zero`, `none`: these are allowed besides."""
+    """Raise unless the value is a number in the range. `zero` and `none` also allow 0 and None."""
     if (none and value is None) or (zero and value == 0):
         return
     besides = "None and " * none + "0 and " * zero
@@ -61,7 +61,7 @@ def check_range(
 
 
 def whole_number(name: str, value: Any, low: int, high: int, *, zero: bool = False) -> int:
-    """As `check_range`; without a fraction, as an int: 1e3 is 1,000."""
+    """Check the range as `check_range` does, refuse a fraction, and return an int."""
     check_range(name, value, low, high, zero=zero)
     if value != int(value):
         raise ValueError(f"{name} is {value}; give a whole number")
@@ -69,24 +69,24 @@ def whole_number(name: str, value: Any, low: int, high: int, *, zero: bool = Fal
 
 
 def offset_number(value: object) -> int:
-    """Of a record."""
+    """Validate a record's offset, and return it as an int."""
     return whole_number("offset", value, 0, OFFSET_MAX)
 
 
 def count(name: str, value: Any) -> int:
-    """A number whose range a node knows: whole, and not negative."""
+    """Validate a non-negative whole number whose exact range the node checks."""
     return whole_number(name, value, 0, 2**32 - 1)
 
 
 def several(name: str, values: object, what: str = "a list") -> list[Any]:
-    """In a list of the client's own; neither one text in their place nor what is no collection."""
+    """Copy an iterable into a list. Raises TypeError for a string or a non-iterable."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise TypeError(f"{name} are {values!r}; give {what}")
     return list(values)
 
 
 def counts(name: str, values: object) -> list[int]:
-    """Several, as ids of nodes are."""
+    """Validate a list of non-negative whole numbers, such as node ids."""
     return [count(name, value) for value in several(name, values, "a list of numbers")]
 
 
@@ -120,7 +120,7 @@ def settings(values: object) -> dict[str, str]:
 
 
 def texts(name: str, values: object) -> list[str]:
-    """Several; one in their place is understood."""
+    """Validate a list of strings. A single string counts as a list of one."""
     found = [values] if isinstance(values, str) else several(name, values)
     for value in found:
         check_text(**{name: value})
@@ -128,7 +128,7 @@ def texts(name: str, values: object) -> list[str]:
 
 
 def check_text(**texts: object) -> None:
-    """Raises TypeError when one of these is no str, ValueError when one has no form in UTF-8."""
+    """Raise TypeError for a value that is not a str, or ValueError if UTF-8 cannot encode it."""
     for name, text in texts.items():
         if not isinstance(text, str):
             raise TypeError(f"{name} is {text!r}, of type {type(text).__name__}; give a str")
@@ -137,9 +137,9 @@ def check_text(**texts: object) -> None:
 
 
 def check_functions(*, coroutines: bool = False, **functions: object) -> None:
-    """Raises TypeError when one of these is neither a function nor None.
+    """Raise TypeError for a value that is neither a function nor None.
 
-    `coroutines`: it may be a coroutine function. What is only called would never run.
+    Coroutine functions are refused unless `coroutines` is set, because nobody would await them.
     """
     for name, function in functions.items():
         if function is not None and not callable(function):
@@ -151,7 +151,7 @@ def check_functions(*, coroutines: bool = False, **functions: object) -> None:
 
 
 def topic_name(topic: object) -> str:
-    """The name of one topic."""
+    """Validate the name of a topic."""
     if not isinstance(topic, str):
         hint = f"; did you mean {topic.decode()!r}?" if isinstance(topic, bytes) else ""
         raise TypeError(f"topic is {topic!r}, of type {type(topic).__name__}; give a str{hint}")
@@ -162,7 +162,7 @@ def topic_name(topic: object) -> str:
 
 
 def is_text(value: str) -> bool:
-    """Whether it has a form in UTF-8; what is read with "surrogateescape" may have none."""
+    """Return whether UTF-8 can encode the string. Text read with "surrogateescape" may fail."""
     try:
         value.encode()
     except UnicodeEncodeError:
@@ -171,7 +171,7 @@ def is_text(value: str) -> bool:
 
 
 def topic_partition(pair: object) -> TopicPartition:
-    """One partition: (topic, number). Some ask for each record, so what is right costs little."""
+    """Validate a (topic, number) pair. The valid case is cheap, as some callers ask per record."""
     if not isinstance(pair, _PAIRS) or len(pair) != 2:
         raise TypeError(f"a partition is {pair!r}; give a pair (topic, number)")
     topic, number = pair
@@ -183,7 +183,7 @@ def topic_partition(pair: object) -> TopicPartition:
 
 
 def partition_number(number: object) -> int:
-    """The number of a partition."""
+    """Validate the number of a partition."""
     try:
         found = index(number)  # type: ignore[arg-type]
     except TypeError:
@@ -196,8 +196,10 @@ def partition_number(number: object) -> int:
 
 
 def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
-    """Partitions: pairs (topic, number). One collection of pairs in their place is understood, as
-    `pause([("orders", 0)])` has it where `pause(("orders", 0))` is meant."""
+    """Validate (topic, number) pairs, and unwrap a single collection of pairs.
+
+    This lets `pause([("orders", 0)])` mean the same as `pause(("orders", 0))`.
+    """
     given = several("partitions", pairs, "pairs (topic, number)")
     if len(given) == 1 and _is_collection_of_pairs(given[0]):
         given = list(given[0])
@@ -205,7 +207,7 @@ def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
 
 
 def by_partition(name: str, values: object) -> dict[TopicPartition, Any]:
-    """Something for each partition."""
+    """Validate a mapping whose keys are (topic, number) pairs."""
     if not isinstance(values, Mapping):
         raise TypeError(
             f"{name} are {values!r}; give a dict with pairs (topic, number) as its keys"

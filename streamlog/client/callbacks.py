@@ -1,9 +1,9 @@
-"""Calls of the application's functions, whose errors are the application's own.
+"""Calls the application's functions, and keeps their errors from affecting the client.
 
-Whatever a callback raises is logged with its traceback, and the client goes on: neither the records
-behind, nor other callers, nor the client's tasks pay for it. What is to end the program (SystemExit,
-KeyboardInterrupt) passes, or goes to whoever `ON_EXIT` names: the loop of the blocking clients does
-not end with a program's wish to end.
+An exception from a callback is logged with its traceback, and the client continues. Later records,
+other callers and the client's tasks are unaffected. SystemExit and KeyboardInterrupt propagate, or
+go to the function in `ON_EXIT`. The blocking clients set it, because their shared event loop must
+survive a request to exit.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ ON_EXIT: Final[ContextVar[Callable[[BaseException], None] | None]] = ContextVar(
 def call_plain(
     function: Callable[ParamsT, ResultT], /, *args: ParamsT.args, **kwargs: ParamsT.kwargs
 ) -> ResultT:
-    """What it returns. A coroutine is a TypeError: nobody would await it, and nothing be done."""
+    """Call a function and return its result. Raises TypeError if it returns a coroutine."""
     result = function(*args, **kwargs)
     if result is not None and iscoroutine(result):
         result.close()
@@ -41,7 +41,7 @@ def call_plain(
 def notify(
     callback: Callable[ParamsT, object], /, *args: ParamsT.args, **kwargs: ParamsT.kwargs
 ) -> None:
-    """Call it; an error of its own goes to the log, not to the caller."""
+    """Call a callback, and log its exception instead of raising it."""
     try:
         call_plain(callback, *args, **kwargs)
     except (SystemExit, KeyboardInterrupt) as error:
@@ -54,13 +54,15 @@ def notify(
 
 
 def log_failure(callback: Callable[..., object]) -> None:
-    """In an `except` block: what the function raised is the application's to fix."""
+    """Log the current exception as a failure of this callback. Call it in an `except` block."""
     _LOG.exception("callback_failed", extra={"callback": name_of(callback)})
 
 
 def own_error(error: BaseException) -> Exception | None:
-    """What awaiting a function of the application raised, if that is the application's business.
-    None: the task that awaits it, or the program, is to end."""
+    """Return the error if it is a failure of the application's awaited function.
+
+    Return None if it means that the awaiting task or the program must end.
+    """
     if isinstance(error, Exception):
         return error
     task = asyncio.current_task()
@@ -72,6 +74,6 @@ def own_error(error: BaseException) -> Exception | None:
 
 
 def name_of(callback: Callable[..., object]) -> str:
-    """As the application calls it, for messages; a partial is its function."""
+    """Return a function's name for messages. A partial is named after its function."""
     function = getattr(callback, "func", callback)
     return getattr(function, "__qualname__", type(function).__name__)

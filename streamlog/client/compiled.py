@@ -1,8 +1,9 @@
 """Loads the compiled record codec, `_codec.c`, if it was built and is not switched off.
 
-Callers look at `compiled.codec` for each use, and do in Python what it declines.
+Callers read `compiled.codec` at each use. The codec may decline any input, and the caller then does
+the work in Python.
 
-Invariant: a build of another source than the one beside this module is not used.
+Invariant: a build is used only if it was made from the source next to this module.
 """
 
 from __future__ import annotations
@@ -19,8 +20,9 @@ from streamlog.client.records import ConsumerRecord
 SWITCH: Final = "STREAMLOG_NO_EXTENSIONS"
 
 Base = tuple[int, int, bool]
-"""The offset and the timestamp that a batch's deltas count from, and whether all its records have
-that timestamp."""
+"""The offset and the timestamp that a batch's deltas are relative to, and whether all its records
+have that timestamp.
+"""
 
 
 class Codec(Protocol):
@@ -35,15 +37,15 @@ class Codec(Protocol):
         partition: int,
         /,
     ) -> list[ConsumerRecord] | None:
-        """The records of a RecordSet; None: declined."""
+        """Return the records of a RecordSet, or None to decline."""
 
     def decode_columns(self, serialized: bytes, base: Base, /) -> tuple[Any, ...] | None:
-        """The fields of a RecordSet's `Columns`, as plain tuples; None: declined."""
+        """Return the fields of a RecordSet's `Columns` as plain tuples, or None to decline."""
 
     def append_record(
         self, batch: object, key: object, value: object, timestamp_ms: object, headers: object, /
     ) -> bool:
-        """Add a record to an open `Batch`, within what it has reserved; False: declined."""
+        """Add a record to an open `Batch` within its reserved memory. Return False to decline."""
 
     def append_records(
         self,
@@ -56,10 +58,10 @@ class Codec(Protocol):
         now_ms: int,
         /,
     ) -> int:
-        """Add `records[start:stop]` to open batches; returns the index of the first one not taken.
+        """Add `records[start:stop]` to open batches, and return the first index not added.
 
-        Records without a key go to the `PartitionQueue` that is `sticky`, others to one of `queues`
-        by the key's hash. `now_ms` is the default timestamp in overdue batches.
+        Records without a key go to the `PartitionQueue` in `sticky`. Others go to one of `queues`,
+        by the hash of the key. `now_ms` is the default timestamp in overdue batches.
         """
 
     # For nodes: as in `streamlog.model.kafka_records`; None: declined.
@@ -74,7 +76,7 @@ class Codec(Protocol):
 
 
 def _load() -> tuple[Codec | None, str]:
-    """The codec, or why there is none."""
+    """Return the codec, or None and the reason why it is unavailable."""
     if os.environ.get(SWITCH, "") not in ("", "0"):
         return None, f"{SWITCH} is set"
     try:

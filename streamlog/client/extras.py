@@ -1,4 +1,4 @@
-"""Packages that only some features need, and what to say when one is not installed."""
+"""Checks for optional packages, and says how to install one that is missing."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from importlib.util import find_spec
 
 
 def require_extra(extra: str, *packages: str) -> None:
-    """Raises ModuleNotFoundError, which says what to install, unless these packages are there."""
+    """Raise ModuleNotFoundError with the install command if one of the packages is missing."""
     extras = "all,spark" if extra == "spark" else "all"  # `all` includes every other extra.
     for package in packages:
         if find_spec(package) is None:

@@ -1,8 +1,8 @@
-"""The process, thread and event loop that an object of the client belongs to.
+"""Binds a client object to one process, thread and event loop.
 
-None of these objects is thread-safe, and gRPC does not survive a fork. Use from elsewhere would
-corrupt state in silence, so it is refused: where a call can wait or does the work of a batch all
-three are checked; where it handles one record, only the thread, and a fork forgets that.
+The objects are not thread-safe, and gRPC does not survive a fork. Use from elsewhere would silently
+corrupt state, so it is refused. A call that can wait, or that works on a whole batch, checks all
+three. A call that handles one record checks only the thread, which a fork resets.
 """
 
 from __future__ import annotations
@@ -19,24 +19,24 @@ NOT_BOUND: Final = 0
 
 
 class Home:
-    """Where an object may be used; bound by its first use inside an event loop.
+    """The process, thread and event loop of an object. Its first use in a loop binds it.
 
-    Invariant: in a forked child `thread` is no thread at all.
+    Invariant: in a forked child, `thread` matches no thread.
     """
 
     __slots__ = ("__weakref__", "_loop", "_pid", "_what", "thread")
 
     def __init__(self, what: str) -> None:
-        """`what`: the object's name in errors."""
+        """Create an unbound home. `what` names the object in errors."""
         self._what = what
         self._pid = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None
         self.thread = NOT_BOUND
-        """Identity of the thread it belongs to."""
+        """The id of the thread that the object belongs to."""
         _HOMES.add(self)
 
     def check(self) -> None:
-        """Bind, or raise WrongUse when this is another process, thread or loop."""
+        """Bind on first use, and raise WrongUse in another process, thread or event loop."""
         if os.getpid() != self._pid:
             raise self._forked()
         try:
@@ -51,7 +51,7 @@ class Home:
             raise self._wrong("is used in another event loop than that of its first use", _ONE_LOOP)
 
     def elsewhere(self) -> WrongUse:
-        """The error of a use in another thread, or in another process."""
+        """Return the error for a use in another thread or process."""
         if os.getpid() != self._pid:
             return self._forked()
         if self.thread == NOT_BOUND:
@@ -72,7 +72,7 @@ _USE_SYNC = "use streamlog.client.sync from threads and scripts"
 _ONE_LOOP = "make one for each loop, and close it there"
 
 _HOMES: Final[WeakSet[Home]] = WeakSet()
-"""Of this process; a fork is an event of the process, whoever made it."""
+"""All homes in this process, so that any fork can reset them."""
 
 
 def _after_fork() -> None:

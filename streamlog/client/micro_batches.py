@@ -1,10 +1,10 @@
-"""Which offsets each micro-batch of a streaming engine reads; no I/O.
+"""Plans the offsets that each micro-batch of a streaming engine reads. It does no I/O.
 
-A stream's position is a split for each partition: from where the stream began there to where it has
-got. The engine stores it before it runs a micro-batch. It holds the beginning because "latest" and
-"earliest" are other offsets by the time that a first micro-batch is run again.
+A stream's position has one split per partition, from where the stream began to how far it has read.
+The engine stores the position before it runs a micro-batch. The position includes the beginning,
+because "latest" and "earliest" mean other offsets if the first micro-batch is run again.
 
-Invariant: what lies between two positions depends on these two alone.
+Invariant: the records between two positions depend only on those two positions.
 """
 
 from __future__ import annotations
@@ -16,8 +16,11 @@ from streamlog.client.splits import Split
 
 
 def advance(position: Sequence[Split], logs: Sequence[Split], limit: int) -> list[Split]:
-    """The next position: at most `limit` offsets further, shared evenly among the partitions that
-    have some. `logs` is what there is to read; a new partition is read from its start."""
+    """Return the next position, at most `limit` offsets further in total.
+
+    The offsets are shared evenly among the partitions that have unread ones. `logs` holds the
+    readable ranges. A new partition is read from its start.
+    """
     known = _by_partition(position)
     behind = []
     for key, log in _by_partition(logs).items():
@@ -33,7 +36,7 @@ def advance(position: Sequence[Split], logs: Sequence[Split], limit: int) -> lis
 
 
 def between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
-    """What is read from one position to a later one."""
+    """Return the splits to read between one position and a later one."""
     known = _by_partition(start)
     return [
         replace(split, start=known[key].end) if key in known else split
@@ -42,7 +45,7 @@ def between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
 
 
 def losses(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
-    """Why the stream can not go on from its position without a gap; empty when it can."""
+    """Describe each gap that keeps the stream from continuing at its position."""
     known, there = _by_partition(position), _by_partition(logs)
     topics = {key[:2] for key in known}
     found = [

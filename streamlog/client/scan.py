@@ -1,7 +1,7 @@
-"""One pass of a consumer over ranges of offsets, as records or as stored batches.
+"""Reads ranges of offsets once with a consumer, as records or as stored batches.
 
-Invariant: the ranges of a partition are read one after the other, and a partition that has reached
-the end of its last one is fetched no further.
+Invariant: a partition's ranges are read one after another, and the partition is not fetched beyond
+the end of its last range.
 """
 
 from __future__ import annotations
@@ -21,11 +21,13 @@ from streamlog.v1.batch_pb2 import RecordBatch
 
 POLL_MS: Final = 500
 NEAR_END_OFFSETS: Final = 1_000
-"""So few may all be control batches, which no poll returns: waiting for them would cost POLL_MS."""
+"""With fewer offsets left than this, check the positions after every poll. The rest may be control
+batches, which no poll returns, and waiting for them would cost POLL_MS.
+"""
 
 
 class OffsetRange(NamedTuple):
-    """Of a partition; the end is exclusive."""
+    """A range of offsets in one partition. The end is exclusive."""
 
     pair: TopicPartition
     start: int
@@ -33,7 +35,7 @@ class OffsetRange(NamedTuple):
 
 
 class BatchSlice(NamedTuple):
-    """A stored data batch, of which the offsets from `start` to `end` are wanted."""
+    """A stored data batch, and the range of its offsets that is wanted."""
 
     topic: str
     batch: RecordBatch
@@ -42,7 +44,7 @@ class BatchSlice(NamedTuple):
 
 
 class Scan:
-    """Iterate over `records` or `slices`, once."""
+    """One pass over offset ranges. Iterate once, over either `records` or `slices`."""
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
         self._consumer = consumer
@@ -55,7 +57,10 @@ class Scan:
         self.offsets_passed = 0
 
     async def records(self) -> AsyncGenerator[ConsumerBatch, None]:
-        """Waits for a cluster that is down, as a consumer does. Raises ClientError."""
+        """Yield the records in batches. Like a consumer, this waits for a cluster that is down.
+
+        Raises ClientError.
+        """
         await self._begin()
         while self._left:
             polled = await self._consumer.getmany(timeout_ms=POLL_MS)
@@ -70,7 +75,10 @@ class Scan:
                 await self._advance_all()
 
     async def slices(self) -> AsyncGenerator[BatchSlice, None]:
-        """Raises ClientError, also when leaders do not answer within the call policy's time."""
+        """Yield the stored batches.
+
+        Raises ClientError, also if leaders do not answer within the policy's total timeout.
+        """
         await self._begin()
         batches = self._consumer.stored_batches()
         while self._left:
@@ -93,7 +101,7 @@ class Scan:
             await self._advance(pair, stored.end_offset)
 
     def _is_intact(self, pair: TopicPartition, stored: StoredBatch) -> bool:
-        """Checked here, before later batches are taken, so that it can be fetched again."""
+        """Verify the checksum before later batches are taken, so that it can be fetched again."""
         retries = self._retries.pop(pair, 0)
         try:
             checked_payload(stored.batch, stored.topic)
@@ -110,7 +118,7 @@ class Scan:
             await self._consumer.seek(pair, ranges[0][0])
 
     async def _advance_all(self) -> None:
-        """Control batches and retention move a position without a record."""
+        """Update all ranges, because control batches and retention advance without records."""
         for pair in list(self._left):
             await self._advance(pair, await self._consumer.position(pair))
 

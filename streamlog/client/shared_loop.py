@@ -1,16 +1,16 @@
-"""One event loop, in a thread of its own, for all blocking clients of a process.
+"""The one event loop, in its own thread, that all blocking clients of a process share.
 
-gRPC wakes every loop of a process for each completion, and what completes for a loop that has
-closed comes to whichever runs then; those that had nothing to do complain. So the blocking clients
-share a loop; it ends with the last of them, when gRPC's own work on it has ended, and leaves the
-process to whatever loop comes next.
+gRPC wakes every event loop of a process for each completion. A completion for a closed loop goes to
+whichever loop is running, which then logs an error. The blocking clients therefore share one loop.
+It ends after the last of them has closed and gRPC's work on it has finished, so a later loop starts
+clean.
 
-A client that nobody closed is ended in the background when it is collected, and otherwise when the
-program exits: a producer sends what it still has, within a bound, and a warning says how much was
-lost.
+An unclosed client is closed in the background when it is garbage-collected, or else when the
+program exits. A producer then sends its buffered records within a time limit, and a warning says
+how many were lost.
 
-What must end the program (`sys.exit` in a callback, say) ends neither the loop nor what others wait
-for there: the thread that waits for the object's call raises it, or the one that calls it next.
+A request to exit, such as `sys.exit` in a callback, ends neither the loop nor other threads' calls.
+It is raised in the thread that waits for a call of that object, or that calls it next.
 """
 
 from __future__ import annotations
@@ -41,20 +41,20 @@ THREAD_NAME: Final = "streamlog blocking clients"
 END_TIMEOUT_S: Final = 1.0
 """How long the last client that closes waits for gRPC's own work to end."""
 EXIT_TIMEOUT_S: Final = 5.0
-"""How long the exit of the program waits for the clients that nobody closed."""
+"""How long the program's exit waits for unclosed clients."""
 
 ResultT = TypeVar("ResultT")
 End = Callable[[], Coroutine[Any, Any, None]]
 
 
 class SharedLoop:
-    """The loop, while there are clients."""
+    """Runs the event loop for as long as any blocking client is open."""
 
     def __init__(self) -> None:
         self.begin_anew()
 
     def begin_anew(self) -> None:
-        """A fork has none of its parent's threads, and begins anew."""
+        """Reset all state. A forked child needs this, because it lacks its parent's threads."""
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
@@ -63,7 +63,7 @@ class SharedLoop:
         self._ends_at_exit = False
 
     def acquire(self, calls: LoopCalls) -> asyncio.AbstractEventLoop:
-        """For one more client. Raises WrongUse where threads are not threads."""
+        """Register a client and return the loop. Raises WrongUse if threads are monkey-patched."""
         refuse_greenlets()
         with self._lock:
             if self._loop is None:
@@ -80,14 +80,17 @@ class SharedLoop:
             return self._loop
 
     def release(self, calls: LoopCalls) -> None:
-        """A client has closed."""
+        """Unregister a closed client, and end the loop if it was the last."""
         with self._lock:
             self._open.pop(calls, None)
             self._end_loop()
 
     def _end_loop(self) -> None:
-        """If nobody needs it. One that was collected is closed in the loop's own thread: then the
-        next to close ends the loop."""
+        """End the loop if no client needs it.
+
+        A garbage-collected client closes in the loop's own thread, which cannot join itself. The
+        next client to close then ends the loop.
+        """
         loop, thread = self._loop, self._thread
         if self._open or loop is None or thread is None or thread is threading.current_thread():
             return
@@ -98,7 +101,7 @@ class SharedLoop:
         loop.close()
 
     def end_all(self) -> None:
-        """The program exits."""
+        """Close all open clients, because the program is exiting."""
         ending = [calls.end_in_background() for calls in list(self._open)]
         _, late = wait(ending, EXIT_TIMEOUT_S)
         with self._lock:
@@ -115,13 +118,13 @@ class SharedLoop:
 
 
 class LoopCalls:
-    """Runs the calls of one object on the process's loop."""
+    """Runs the calls of one blocking object on the shared event loop."""
 
     def __init__(self, what: str) -> None:
         self._what = what
         self._pid = os.getpid()
         self._exit: BaseException | None = None
-        """What a callback raised to end the program."""
+        """The exception that a callback raised to end the program."""
         self._waiting: dict[Future[Any], None] = {}
         self._how_to_end: End | None = None
         self._ending: Future[None] | None = None
@@ -129,8 +132,10 @@ class LoopCalls:
         self.is_closed = False
 
     def ends_by(self, owner: object, end: End) -> None:
-        """`end` is to be run when the owner is collected, or the program exits, and nobody closed
-        it; it must not refer to the owner."""
+        """Register `end` to run if the unclosed owner is collected or the program exits.
+
+        `end` must not refer to the owner, or the owner would never be collected.
+        """
         self._how_to_end = end
         finalize(owner, self._collected).atexit = False
 
@@ -139,7 +144,7 @@ class LoopCalls:
             self.end_in_background()
 
     def end_in_background(self) -> Future[None]:
-        """End what nobody closed."""
+        """Start to close an object that the application has not closed."""
         if self._ending is None:
             self._ending = asyncio.run_coroutine_threadsafe(self._end(), self._loop)
         return self._ending
@@ -155,7 +160,7 @@ class LoopCalls:
             self.close()
 
     def check(self) -> None:
-        """Raises WrongUse, ClientClosed, and what is to end the program."""
+        """Raise WrongUse, ClientClosed or a callback's pending exit if the object cannot be used."""
         if os.getpid() != self._pid:
             raise WrongUse(
                 f"the {self._what} was made in process {self._pid} and is used in its fork"
@@ -174,7 +179,7 @@ class LoopCalls:
         )
 
     def run(self, work: Coroutine[Any, Any, ResultT]) -> ResultT:
-        """The result; an interrupt of the waiting thread cancels the work."""
+        """Run a coroutine on the loop and return its result. An interrupt cancels it."""
         try:
             self.check()
         except BaseException:
@@ -230,7 +235,7 @@ class LoopCalls:
             raise error
 
     def _own(self, schedule: Callable[[], ResultT]) -> ResultT:
-        """What is begun so, callbacks of the application included, knows whose it is."""
+        """Schedule work in a context that routes exits from its callbacks to this object."""
         token = ON_EXIT.set(self.exit_with)
         try:
             return schedule()
@@ -238,8 +243,7 @@ class LoopCalls:
             ON_EXIT.reset(token)
 
     def exit_with(self, error: BaseException) -> None:
-        """A callback raised this to end the program: whoever waits for the object raises it, or
-        whoever calls it next."""
+        """Pass a callback's exit to the thread that waits for this object, or that calls it next."""
         self._exit = error
         for future in list(self._waiting):
             future.cancel()
@@ -250,11 +254,11 @@ class LoopCalls:
             raise error
 
     def now_s(self) -> float:
-        """The loop's clock, from any thread."""
+        """Return the loop's time. Any thread may call this."""
         return self._loop.time()
 
     def call_soon(self, callback: Callable[[], object]) -> None:
-        """Call it in the loop's thread."""
+        """Schedule a function in the loop's thread."""
         self._own(partial(self._loop.call_soon_threadsafe, callback))
 
     def stop_soon(self, stop: Callable[[], None]) -> None:
@@ -263,7 +267,7 @@ class LoopCalls:
             self.call_soon(stop)
 
     def close(self) -> None:
-        """The object needs the loop no more."""
+        """Release this object's claim on the loop."""
         if not self.is_closed:
             self.is_closed = True
             SHARED.release(self)
@@ -288,8 +292,11 @@ async def _outcome(work: Awaitable[None]) -> BaseException | None:
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
-    """Until it is stopped. `sys.exit` where nobody foresaw it, in a serializer for instance, is
-    raised by the call that met it, and the loop goes on for the others."""
+    """Run the loop until it is stopped.
+
+    An unexpected `sys.exit`, for example in a serializer, is raised by the affected call. The loop
+    continues for the others.
+    """
     while True:
         try:
             loop.run_forever()
@@ -299,8 +306,7 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
 
 
 async def _end_tasks() -> None:
-    """GRPC's own tasks outlive its calls by a moment: what they wait for would come to the next
-    loop."""
+    """Wait for gRPC's own tasks, which outlive its calls, so that they do not wake a later loop."""
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
     if tasks:
         _, late = await asyncio.wait(tasks, timeout=END_TIMEOUT_S)
@@ -310,7 +316,7 @@ async def _end_tasks() -> None:
 
 
 def _at_exit(end: Callable[[], None]) -> None:
-    """Also of a process that multiprocessing forked: it leaves without the usual exit."""
+    """Run `end` at exit, also in a multiprocessing child, which skips the usual exit handlers."""
     atexit.register(end)
     processes = sys.modules.get("multiprocessing.process")
     if processes is not None and processes.parent_process() is not None:

@@ -1,9 +1,8 @@
-"""Tasks with an owner: started, watched, and awaited at the end.
+"""Background tasks with an owner, which watches them and awaits them when it closes.
 
-A task that ends because of a defect must not leave its owner's callers waiting for ever: the
-owner is told, and fails them.
+If a bug ends a task, the owner is notified and fails its callers, so that none waits forever.
 
-Invariant: after `close` returned, none of the tasks runs.
+Invariant: no task is running after `close` has returned.
 """
 
 from __future__ import annotations
@@ -12,11 +11,11 @@ import asyncio
 from collections.abc import Callable, Coroutine
 
 OnDefect = Callable[[BaseException], None]
-"""Told once for each task that raised anything."""
+"""A callback that is called once for each task that raises."""
 
 
 class Tasks:
-    """What one object runs in the background."""
+    """The background tasks of one object."""
 
     def __init__(self, on_defect: OnDefect) -> None:
         self._on_defect = on_defect
@@ -24,19 +23,19 @@ class Tasks:
         self._closed = False
 
     def start(self, coroutine: Coroutine[None, None, None]) -> None:
-        """Run it in the background; it handles the errors that it expects."""
+        """Run a coroutine in the background. It must handle the errors that it expects."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._running[task] = None
         task.add_done_callback(self._ended)
 
     def cancel(self) -> None:
-        """Ask all of them to end."""
+        """Cancel all tasks without waiting."""
         self._closed = True
         for task in self._running:
             task.cancel()
 
     async def close(self) -> None:
-        """Cancel them and wait until they have ended."""
+        """Cancel all tasks, and wait until they have ended."""
         self.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
 

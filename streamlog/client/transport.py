@@ -1,8 +1,8 @@
-"""What the client needs of the world, as protocols: a transport, a clock, randomness.
+"""The protocols through which the client reaches the network, the clock and random numbers.
 
-The shapes are those of a gRPC client with messages as bytes. `connections/grpc_transport.py` is the
-real one and the only module of the client that touches sockets; a simulator adapts its own network.
-Nothing else of the client starts a thread, reads a clock or draws a random number except through an
+The transport has the shape of a gRPC client whose messages are bytes.
+`connections/grpc_transport.py` implements it with real sockets, and the simulator adapts its own
+network. The asyncio client starts threads, reads clocks and draws random numbers through an
 `Environment`, so that it runs unchanged on a simulated event loop.
 """
 
@@ -13,14 +13,14 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 LOGIN: Final = "/streamlog.v1.AccessService/Login"
-"""The one method whose messages are credentials."""
+"""The only method whose messages contain credentials."""
 
 
 class TransportError(Exception):
     """A call ended with a status other than OK.
 
-    `code` is a google.rpc.Code number. `details` is a serialized google.rpc.Status (the
-    `grpc-status-details-bin` trailer), or empty: then the transport itself failed, or a proxy.
+    `code` is a google.rpc.Code number. `details` is the serialized google.rpc.Status from the
+    `grpc-status-details-bin` trailer. It is empty if the transport itself or a proxy failed.
     """
 
     def __init__(self, code: int, message: str, details: bytes = b"") -> None:
@@ -33,38 +33,38 @@ class NotSent(TransportError):
 
 
 class TlsError(NotSent):
-    """Client and node do not agree on TLS."""
+    """The client and the node could not agree on TLS."""
 
 
 class ClientStream(Protocol):
     """The client's side of one streaming call."""
 
     async def send(self, message: bytes) -> None:
-        """Send; returns when the transport has taken it (flow control). One sender at a time."""
+        """Send a message, and wait until flow control accepts it. Only one task may send at a time."""
         ...
 
     async def receive(self) -> bytes | None:
-        """The next message; None when the server ended with OK. Raises TransportError."""
+        """Return the next message, or None if the server ended with OK. Raises TransportError."""
         ...
 
     async def done_sending(self) -> None:
-        """Half-close: no more messages from here."""
+        """Half-close the stream, which signals that no more messages follow."""
         ...
 
     def cancel(self) -> None:
-        """Give the call up."""
+        """Cancel the call."""
         ...
 
 
 class Channel(Protocol):
-    """A connection to one address; connects lazily, and again after a loss."""
+    """A connection to one address. It connects on first use, and again after a loss."""
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         """Call "/package.Service/Method". Raises TransportError."""
         ...
 
     def stream(self, method: str) -> ClientStream:
-        """Open a call; a failure to connect shows in the first send or receive."""
+        """Open a streaming call. A failure to connect is raised by the first send or receive."""
         ...
 
     async def close(self) -> None:
@@ -73,7 +73,7 @@ class Channel(Protocol):
 
 
 class AuthorizingChannel(Channel, Protocol):
-    """What a client with credentials needs: calls take the metadata `authorization`."""
+    """A channel whose calls take `authorization` metadata, as a client with credentials needs."""
 
     async def unary(
         self, method: str, request: bytes, timeout_ms: float, *, authorization: str = ""
@@ -83,30 +83,30 @@ class AuthorizingChannel(Channel, Protocol):
 
 
 class Connector(Protocol):
-    """Where channels come from."""
+    """Creates channels."""
 
     def connect(self, address: str) -> Channel:
-        """A channel to host:port; nothing is sent yet."""
+        """Return a channel to "host:port" without connecting yet."""
         ...
 
 
 class Clock(Protocol):
-    """Time as the client sees it."""
+    """The client's source of time."""
 
     def monotonic_ms(self) -> float:
-        """Milliseconds that never go back; the event loop's own time."""
+        """Return the event loop's time in milliseconds. It never goes back."""
         ...
 
     def wall_ms(self) -> int:
-        """Unix milliseconds, for timestamps of records only."""
+        """Return the Unix time in milliseconds. Use it for timestamps, and never for timeouts."""
         ...
 
 
 class Random(Protocol):
-    """For jitter, and for nonces, salts and API keys: outside of tests, `random.SystemRandom`."""
+    """The source of jitter, nonces, salts and API keys. Outside tests it is `random.SystemRandom`."""
 
     def random(self) -> float:
-        """Uniform in [0, 1)."""
+        """Return a uniformly distributed number in [0, 1)."""
         ...
 
 
@@ -116,22 +116,23 @@ async def _at_once(work: Callable[[], Any]) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """All of the world that a client sees."""
+    """Everything that a client uses from the outside world."""
 
     connector: Connector
     clock: Clock
     random: Random
     waking_clock: Clock | None = None
-    """One whose monotonic time goes on while the machine sleeps: sessions end then, too. None: `clock`
-    does."""
+    """A clock that keeps running while the machine sleeps, as sessions do. None means that `clock`
+    does so.
+    """
     offload: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once
-    """Runs what may block: hashing a password, reading its file, a token function."""
+    """Runs work that may block, such as hashing a password, reading a file or a token function."""
 
     def random_bytes(self, count: int) -> bytes:
-        """As hard to guess as `random` is."""
+        """Return random bytes, which are as hard to guess as the numbers of `random`."""
         return bytes(int(self.random.random() * 256) for _ in range(count))
 
     @property
     def session_clock(self) -> Clock:
-        """For what others decide meanwhile."""
+        """The clock for sessions and tokens, which expire even while this machine sleeps."""
         return self.waking_clock or self.clock

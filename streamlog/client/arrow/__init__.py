@@ -1,4 +1,4 @@
-"""Records as columns of Apache Arrow. Imported on first use: pyarrow is an extra."""
+"""Converts records to Apache Arrow. It is imported on first use, because pyarrow is an extra."""
 
 from streamlog.client.extras import require_extra
 

@@ -1,4 +1,4 @@
-"""From stored batches to an Arrow record batch, with keys and values as bytes."""
+"""Converts stored batches to an Arrow record batch whose keys and values are bytes."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ SCHEMA: Final = pa.schema(
         "headers": _HEADERS,
     }
 )
-"""In the order of `ConsumerRecord`."""
+"""The columns of a reading, in the order of the fields of `ConsumerRecord`."""
 _RECORD: Final = pa.struct(SCHEMA)
 
 
 def record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
-    """The wanted records of one or more, in order. Raises DataCorrupt."""
+    """Convert one or more slices to one record batch, in order. Raises DataCorrupt."""
     decompressor = new_decompressor()
     parts = [
         (_from_columns if is_large else _from_records)(list(run), decompressor)
@@ -50,7 +50,7 @@ def record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
 
 
 def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
-    """Of at least one, without a copy."""
+    """Combine one or more record batches into a table without copying them."""
     return pa.Table.from_batches(batches)
 
 
@@ -104,8 +104,11 @@ def _from_columns(
 
 
 class _BinaryBuilder:
-    """Concatenates columns, copying each one's bytes at once. Kept until all are there, they would
-    be memory that malloc returns to the kernel each time: the page faults cost as much as zstd."""
+    """Concatenates binary columns, and copies each one's bytes as soon as it is appended.
+
+    If all columns were kept until the end, malloc would return their memory to the kernel each
+    time. The resulting page faults cost as much as decompression.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self._data = pa.allocate_buffer(bytes_max, resizable=True)

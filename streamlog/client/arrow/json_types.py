@@ -1,7 +1,7 @@
-"""Single JSON values in Python: their Arrow types, and the type that holds several of them.
+"""Infers the Arrow type of single JSON values in Python, and a common type for several.
 
-Types only widen: null to anything, int64 to float64, a struct by more fields, and all else that
-differs to string. A string column takes any value: what is no string as its JSON text.
+Types only widen: null to any type, int64 to float64, a struct by more fields, and any other
+mismatch to string. A string column accepts every value, and stores a non-string as its JSON text.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ from typing import Any, Final, NoReturn
 import pyarrow as pa
 
 FIELDS_MAX: Final = 1_000
-"""Nested ones included. Each takes memory in every row, and ids as names would never end."""
+"""The most fields, including nested ones. Each field takes memory in every row, and objects that
+use ids as names would add fields without end.
+"""
 DEPTH_MAX: Final = 16
-"""What is nested deeper stays JSON text."""
+"""Values that are nested deeper than this stay JSON text."""
 
 
 class _Decimal(str):
@@ -24,7 +26,7 @@ class _Decimal(str):
 
 
 def load(value: bytes) -> dict[str, Any]:
-    """Raises ValueError or RecursionError unless it is exactly one JSON object."""
+    """Parse exactly one JSON object. Raises ValueError or RecursionError for anything else."""
     found = _DECODER.decode(value.decode())
     if not isinstance(found, dict):
         raise ValueError(f"it begins with {value[:20].decode(errors='ignore')!r}")  # noqa: TRY004
@@ -32,7 +34,7 @@ def load(value: bytes) -> dict[str, Any]:
 
 
 def dump(value: object, kind: pa.DataType | None) -> str:
-    """What `load` made as JSON again, with a string wherever `kind` has one, and only its fields."""
+    """Serialize a result of `load` to fit `kind`: only its fields, and strings where it has them."""
     if kind == pa.string() and value is not None and type(value) is not str:
         value = dump(value, None)
     if isinstance(value, dict):
@@ -46,7 +48,7 @@ def dump(value: object, kind: pa.DataType | None) -> str:
 
 
 def type_of(value: object, depth: int = 0) -> pa.DataType:
-    """The narrowest that holds what `load` made."""
+    """Return the narrowest Arrow type for a result of `load`."""
     match value:
         case None:
             return pa.null()
@@ -68,7 +70,7 @@ def type_of(value: object, depth: int = 0) -> pa.DataType:
 
 
 def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
-    """The type that holds both. Raises ValueError for more than FIELDS_MAX fields."""
+    """Return the type that holds both types. Raises ValueError for more than FIELDS_MAX fields."""
     common = _common(known, found)
     if common != known and _count(common) > FIELDS_MAX:
         raise ValueError(
@@ -79,7 +81,10 @@ def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
 
 
 def schema_of(known: pa.StructType) -> pa.Schema:
-    """With strings for what was always null or `{}`: Parquet and engines have no such types."""
+    """Convert a type to a schema, using string for fields that were always null or `{}`.
+
+    Parquet and query engines have no types for those.
+    """
     return pa.schema({field.name: _storable(field.type) for field in known})
 
 

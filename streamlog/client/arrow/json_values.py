@@ -1,8 +1,8 @@
-"""JSON values as typed columns.
+"""Decodes JSON values into typed columns.
 
-Arrow's parser takes a whole batch at once. Where it refuses, Python goes through the values of
-that stretch one by one (`json_types`). Arrow's own inference is not used: it makes timestamps of
-text and floats of large integers, and fails when a field changes its type.
+Arrow's parser handles a whole batch at once. If it refuses, Python goes through the affected
+stretch value by value (`json_types`). Arrow's own type inference is not used, because it turns text
+into timestamps and large integers into floats, and fails when a field changes its type.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ import pyarrow.json
 from streamlog.client.arrow import json_types
 
 STRETCH_ROWS: Final = 256
-"""One odd value sends at most so many through Python."""
+"""The most rows that one unusual value sends through the slow Python path."""
 
 Invalid = dict[int, str]
-"""What is wrong with a value, by its row."""
+"""The problem with each invalid value, by row."""
 
 
 class JsonValues:
-    """Reads the fields of a schema. Raises ValueError for types that JSON can not be read as."""
+    """Decodes the fields of a schema. Raises ValueError for a type that JSON cannot be read as."""
 
     def __init__(self, schema: pa.Schema) -> None:
         self.schema = pa.schema([field.with_nullable(True) for field in schema])
@@ -36,7 +36,7 @@ class JsonValues:
             raise ValueError(f"{error}; a string takes any JSON value") from None
 
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], Invalid]:
-        """A column for each field; null in the rows of null and of invalid values."""
+        """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
         invalid: Invalid = {}
         try:
             table = _parse(values, self.schema)
@@ -72,7 +72,7 @@ class JsonValues:
 
 
 def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructType, Invalid]:
-    """The known type, widened to hold these values. Raises ValueError for too many fields."""
+    """Widen the known type to hold these values. Raises ValueError for too many fields."""
     invalid: Invalid = {}
     if _fit(values, known):
         return known, invalid
@@ -105,11 +105,12 @@ def _fit(values: pa.BinaryArray, kind: pa.StructType) -> bool:
 def _parse(
     values: pa.BinaryArray, schema: pa.Schema, other_fields: Literal["ignore", "error"] = "ignore"
 ) -> pa.Table:
-    """Row i is value i. Raises ArrowInvalid.
+    """Parse the values into a table in which row i is value i. Raises ArrowInvalid.
 
-    The parser reads one text and knows nothing of records. But each value begins with "{" and ends
-    with "}", and "}", newline, "{" occurs within no JSON object. So no object spans two values, each
-    value makes a row at least, and with as many rows as values each has made exactly one.
+    The parser reads one text and knows nothing of record boundaries. But each value begins with "{"
+    and ends with "}", and the sequence "}", newline, "{" cannot occur inside a JSON object. So no
+    object spans two values, and each value gives at least one row. If there are as many rows as
+    values, each value has given exactly one.
     """
     texts = pc.ascii_trim(values.fill_null(b"{}").cast(pa.string()), " \t\r\n")
     if not pc.all(pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))).as_py():

@@ -1,6 +1,6 @@
-"""The event loop fetches, threads decode, and results come out in the order of the fetching.
+"""Fetches on the event loop, decodes in threads, and returns the results in fetch order.
 
-Invariant: at most one chunk more than there are threads is being decoded or waits to be taken.
+Invariant: at most one more chunk than there are threads is being decoded or waiting to be taken.
 """
 
 from __future__ import annotations
@@ -25,7 +25,9 @@ from streamlog.client.scan import BatchSlice, Scan
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 CHUNK_RECORDS: Final = 65_536
 CHUNK_BATCHES: Final = 1_024
-"""A chunk becomes one record batch; it is full at the first of these three. Bytes are inflated."""
+"""A chunk becomes one record batch. It is full when it reaches any of these three limits. Bytes are
+counted uncompressed.
+"""
 THREADS_MAX: Final = 256
 DEFAULT_THREADS_MAX: Final = 8
 
@@ -35,7 +37,7 @@ ResultT = TypeVar("ResultT")
 async def record_batches(
     scan: Scan, layout: Layout, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
-    """At least one. Raises ClientError."""
+    """Yield the scan as Arrow batches, at least one. Raises ClientError."""
     is_empty = True
     async with aclosing(_map(layout.apply, scan, threads)) as batches:
         async for batch in batches:
@@ -46,7 +48,7 @@ async def record_batches(
 
 
 async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> pa.Schema:
-    """The fields of all JSON values. Raises ClientError, ValueError for too many fields."""
+    """Return the fields of all JSON values. Raises ClientError, or ValueError for too many."""
     known = pa.struct([])
 
     def infer(batch: pa.RecordBatch) -> pa.StructType:

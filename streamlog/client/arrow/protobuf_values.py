@@ -1,4 +1,4 @@
-"""Protobuf values as typed columns, by the descriptor of their message."""
+"""Decodes protobuf values into typed columns, using the descriptor of their message."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ _SCALARS: Final = {
 }
 
 Conversion = tuple[pa.DataType, Callable[[Any], object]]
-"""An Arrow type, and what makes its Python value of protobuf's."""
+"""An Arrow type, and a function that converts a protobuf value to a Python value of that type."""
 
 
 class ProtobufValues:
-    """Reads the fields of a message."""
+    """Decodes the fields of one protobuf message type."""
 
     def __init__(self, message: type[Message]) -> None:
         self._message = message
@@ -32,7 +32,7 @@ class ProtobufValues:
         self.schema = pa.schema(self._type)
 
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], dict[int, str]]:
-        """A column for each field, and what is wrong with invalid values, by row."""
+        """Return a column per field, and the problem with each invalid value by row."""
         rows: list[object] = [None] * len(values)
         invalid = {}
         for row, value in enumerate(values.to_pylist()):

@@ -1,6 +1,6 @@
-"""Which columns a reading has: values as bytes, or unfolded into their fields.
+"""Decides the columns of a reading: values stay bytes, or are expanded into their fields.
 
-Invariant: a record is one row, whatever its value is.
+Invariant: each record becomes exactly one row, whatever its value is.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _OUR_NAMES: Final = (*_KEPT.names, _TOMBSTONE.name, _INVALID.name)
 
 
 class InvalidValue(RecordUndecodable):
-    """A value does not fit the columns; `problem` says which and why, without the way out."""
+    """A value does not fit the columns. `problem` identifies it and says why, without advice."""
 
     def __init__(self, batch: pa.RecordBatch, invalid: Mapping[int, str]) -> None:
-        """Of the first of the `invalid` rows, which come with their reasons."""
+        """Describe the first of the `invalid` rows, which map to their problems."""
         row = min(invalid)
         topic, partition, offset = (column[row].as_py() for column in batch.columns[:3])
         super().__init__(topic, partition, offset, "value")
@@ -41,10 +41,10 @@ class InvalidValue(RecordUndecodable):
 
 
 class Layout:
-    """The `schema` of a reading, and how a batch gets it. Raises TypeError, ValueError."""
+    """The `schema` of a reading, and the conversion to it. Raises TypeError or ValueError."""
 
     def __init__(self, values: Values, keep_invalid: bool) -> None:
-        """As `Reading.iter_arrow` takes them, with a schema in place of "json"."""
+        """Take the arguments of `Reading.iter_arrow`, with "json" already replaced by a schema."""
         self._decoder = _decoder_of(values)
         self._keep_invalid = keep_invalid
         self.schema = SCHEMA
@@ -55,7 +55,7 @@ class Layout:
             self.schema = pa.schema([*ours, *zip(names, fields.types, strict=True)])
 
     def apply(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """From a batch with values as bytes; in any thread. Raises InvalidValue."""
+        """Convert a batch whose values are bytes. Any thread may call this. Raises InvalidValue."""
         if self._decoder is None:
             return batch
         values = batch["value"]
@@ -70,8 +70,10 @@ class Layout:
 
 
 def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
-    """A field with a reserved name gets "value_" before it, until the name is free. Case does not
-    tell names apart, as it does not in SQL."""
+    """Return column names, prefixing a reserved name with "value_" until it is unique.
+
+    Names are compared without case, as in SQL.
+    """
     taken = {*reserved, *map(str.lower, fields)}
     names = []
     for name in fields:

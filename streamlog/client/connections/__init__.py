@@ -1,1 +1,1 @@
-"""Reaching a cluster: connections, who leads what, calls to leaders, over any transport."""
+"""Everything needed to reach a cluster: transports, logins, metadata and calls to leaders."""

@@ -1,4 +1,4 @@
-"""Waiting longer after each failure, with jitter, so that clients do not return in step."""
+"""Exponential backoff with jitter, so that clients do not all retry at the same moment."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from streamlog.client.transport import Environment, Random
 
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 1_000
-"""Pauses between the tries of one call."""
+"""The longest pause between two attempts of one call."""
 
 
 @dataclass(slots=True)
@@ -23,18 +23,18 @@ class Backoff:
     failures: int = 0
 
     def next_ms(self) -> float:
-        """How long to wait after one more failure."""
+        """Count a failure, and return how long to wait."""
         wait_ms = min(self.limit_ms, self.first_ms * float(1 << min(self.failures, 30)))
         self.failures += 1
         return wait_ms * (0.75 + self.random.random() / 2)
 
     def reset(self) -> None:
-        """Something worked: begin again."""
+        """Return to the shortest pause after a success."""
         self.failures = 0
 
 
 class Patience:
-    """The tries of one call, until its time is over."""
+    """The deadline and the backoff for the attempts of one call."""
 
     def __init__(self, environment: Environment, total_ms: float) -> None:
         self._now_ms = environment.clock.monotonic_ms
@@ -43,12 +43,14 @@ class Patience:
 
     @property
     def remaining_ms(self) -> float:
-        """Until the time is over; 0 or less: it is."""
+        """The time until the deadline. It is 0 or less once the deadline has passed."""
         return self._deadline_ms - self._now_ms()
 
     async def pause(self, least_ms: float = 0) -> bool:
-        """Wait before the next try, for `least_ms` or longer; False, at once: the time would be
-        over then."""
+        """Wait at least `least_ms` before the next attempt, and return True.
+
+        Return False at once if the pause would reach the deadline.
+        """
         wait_ms = max(self._backoff.next_ms(), least_ms)
         if wait_ms >= self.remaining_ms:
             return False

@@ -1,10 +1,10 @@
-"""Connections to nodes: one a node, handshake first.
+"""The connections to nodes. There is one per address, and each begins with a handshake.
 
-The first call on a connection agrees on a protocol version and learns the node's limits; no
-other call is sent before it succeeded, and it is repeated after a loss, because another version
-of the node, or another cluster, may have come back at that address.
+The handshake agrees on a protocol version and returns the node's limits. No other call is sent
+until it succeeds. It is repeated after a lost connection, because another version of the node, or
+another cluster, may have come back at that address.
 
-Invariant: all connections of one client are to one cluster (`cluster_id` of the first answer).
+Invariant: all connections of a client lead to the cluster whose id the first handshake returned.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class NodeLimits:
-    """What a node told in its handshake; bytes."""
+    """The identity and the size limits that a node reported in its handshake."""
 
     node_id: int
     cluster_id: str
@@ -51,7 +51,7 @@ class NodeLimits:
 
 
 class Connection:
-    """One address: its channel, and whether the handshake was made."""
+    """The channel to one address, with the state of its handshake."""
 
     def __init__(self, address: str, channel: Channel, pool: Connections) -> None:
         self.address = address
@@ -61,7 +61,7 @@ class Connection:
         self._handshake_lock = asyncio.Lock()
 
     async def ready(self) -> NodeLimits:
-        """Make the handshake unless it is made. Raises ClientError; never indefinite."""
+        """Make the handshake if necessary. Raises a ClientError that is never indefinite."""
         if self._limits is None:
             async with self._handshake_lock:
                 if self._limits is None:
@@ -69,7 +69,7 @@ class Connection:
         return self._limits
 
     def forget_handshake(self) -> None:
-        """The connection broke: whoever answers next must introduce himself."""
+        """Require a new handshake, because the connection broke."""
         self._limits = None
 
     async def unary(
@@ -81,10 +81,10 @@ class Connection:
         *,
         handshake: bool = True,
     ) -> ResponseT:
-        """Call a method, e.g. LOG_SERVICE + "GetMetadata"; the time is for the handshake, too.
+        """Call a method, such as LOG_SERVICE + "GetMetadata". Raises ClientError.
 
-        `handshake` False: for a node that has not joined its cluster, and makes none.
-        Raises ClientError.
+        The timeout also applies to the handshake. Pass `handshake=False` for a node that has not
+        joined its cluster, because it answers no handshake.
         """
         if self._limits is None and handshake:
             try:
@@ -147,7 +147,7 @@ class Connection:
 
 
 class Connections:
-    """One connection an address, made when first asked for."""
+    """A client's connections by address. Each is created on first use."""
 
     def __init__(self, environment: Environment, client_id: str = "") -> None:
         check_text(client_id=client_id)
@@ -155,10 +155,10 @@ class Connections:
         self._environment = environment
         self._by_address: dict[str, Connection] = {}
         self.cluster_id = ""
-        """Empty until a node has answered."""
+        """The id of the cluster, or "" until a node has answered."""
 
     def to(self, address: str) -> Connection:
-        """The connection to host:port."""
+        """Return the connection to "host:port"."""
         connection = self._by_address.get(address)
         if connection is None:
             channel = self._environment.connector.connect(address)
@@ -166,7 +166,7 @@ class Connections:
         return connection
 
     def check_cluster(self, cluster_id: str, address: str) -> None:
-        """Refuse a node of another cluster than the first one that answered."""
+        """Refuse a node that belongs to a different cluster than the first one that answered."""
         if not self.cluster_id:
             self.cluster_id = cluster_id
         elif cluster_id != self.cluster_id:
@@ -191,7 +191,7 @@ async def received(
     response: type[ResponseT],
     take: Callable[[ResponseT, int], None],
 ) -> ClientError:
-    """Let `take` have each message and its size until the stream ends; returns why it did."""
+    """Pass each message and its size to `take` until the stream ends, and return why it ended."""
     try:
         while (data := await stream.receive()) is not None:
             take(response.FromString(data), len(data))

@@ -1,4 +1,4 @@
-"""Where bearer tokens come from: a SCRAM exchange with a node, a file, a function. `login` uses them."""
+"""The sources of bearer tokens for `login`: a SCRAM exchange, a stored token, or a function."""
 
 from __future__ import annotations
 
@@ -36,25 +36,25 @@ from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGIN_TIMEOUT_MS: Final = 5_000
 FUNCTION_TIMEOUT_MS: Final = 30_000
-"""A token function is cancelled then, if it is a coroutine; a thread can only be waited for."""
+"""The timeout for a token function that is a coroutine. A thread cannot be cancelled."""
 FUNCTION_PAUSE_MS: Final = 1_000
-"""After it has failed."""
+"""The pause before a token function that has failed is called again."""
 RENEW_AT: Final = 0.8
-"""Of a session's lifetime."""
+"""The fraction of a session's lifetime after which the client logs in again."""
 NONCE_BYTES: Final = 24
 
 Issued = tuple[str, float]
-"""A token, and after how many milliseconds to get the next one."""
+"""A token, and the milliseconds after which to get the next one."""
 
 
 def refusal(reason: Reason, message: str, retry_after_ms: int = 0) -> NotSent:
-    """As a node would say it."""
+    """Return an error in the form in which a node would send it."""
     details = status_details.encode(reason, message, None, retry_after_ms)
     return NotSent(reason.info.code, message, details)
 
 
 class _Secret:
-    """The password or the token: as it was given, or the last good content of its file."""
+    """A password or token that was given directly, or the last valid content of its file."""
 
     def __init__(
         self,
@@ -86,26 +86,28 @@ class _Secret:
 
 
 class StoredToken:
-    """An API key or a JWT. Raises ValueError for a file that holds none."""
+    """Provides a given API key or JWT. Raises ValueError for a file that holds none."""
 
     def __init__(self, security: Security, environment: Environment) -> None:
         self._secret = _Secret(security, "token", checked_token, environment)
 
     async def issue(self) -> Issued:
-        """The newest."""
+        """Return the token, reading its file again if it has one."""
         return await self._secret.newest(), LOOK_MS
 
 
 class CalledToken:
-    """Tokens of a function of the application."""
+    """Provides tokens by calling a function of the application."""
 
     def __init__(self, function: TokenFunction, environment: Environment) -> None:
         self._function, self._offload = function, environment.offload
         self._failure = Reason.AUTHENTICATION_FAILED
-        """A function that never worked is taken to be wrong; one that did, to be down for a while."""
+        """The reason to report for a failure. It is final until the function has worked once, and
+        temporary afterwards.
+        """
 
     async def issue(self) -> Issued:
-        """Raises NotSent."""
+        """Call the function and return its token. Raises NotSent."""
         name = f"the token function {name_of(self._function)}"
         try:
             result = await self._offload(self._function)
@@ -127,7 +129,7 @@ class CalledToken:
 
 
 class Password:
-    """Session tokens by SCRAM. Raises ValueError for a file that holds no password."""
+    """Provides session tokens through SCRAM. Raises ValueError for a file without a password."""
 
     def __init__(self, security: Security, environment: Environment) -> None:
         self._user, self._mechanism = security.user or "", security.mechanism

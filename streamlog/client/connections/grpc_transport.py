@@ -1,11 +1,10 @@
-"""The real transport: gRPC's asyncio stack with messages as bytes, no serializers. Clients and nodes
-make their gRPC calls with it.
+"""The real transport, on gRPC's asyncio stack. Clients and nodes make their gRPC calls with it.
 
-Messages pass as they are, so that a batch's payload is not copied through a protobuf object on
-the way. Limits are explicit; a dead peer is noticed by keepalive; reconnecting backs off no
-further than one second, because a leader may come back at any moment; gRPC's own retries are
-off, because the client retries with knowledge of what it retries. Tokens go as plain metadata: call
-credentials would cost a thread for each call.
+- Messages are bytes without serializers, so a payload is not copied through a protobuf object.
+- Size limits are explicit, and keepalive detects a dead peer.
+- Reconnecting backs off to one second at most, because a leader may return at any moment.
+- gRPC's own retries are off, because only the client knows which calls are safe to retry.
+- Tokens are sent as plain metadata, because call credentials would cost a thread per call.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from streamlog.model.key_types import OWN_KEYS_TEXT
 from streamlog.model.settings.address import is_loopback
 
 MESSAGE_BYTES_MAX: Final = 80 * 1024 * 1024
-"""Largest message taken or sent: a batch of 64 MiB and its headers fit."""
+"""The largest message in either direction. A batch of 64 MiB fits with its headers."""
 
 BACKOFF_FIRST_MS: Final = 100
 BACKOFF_MAX_MS: Final = 1_000
@@ -59,14 +58,15 @@ CHANNEL_OPTIONS: Final[Options] = (
     ("grpc.use_local_subchannel_pool", 1),
 )
 RENEW_S: Final = 5.0
-"""After so long without an answer a channel is made anew: gRPC looks for a name that was not there,
-as while a pod restarts, ever more rarely, up to two minutes apart."""
+"""A channel is recreated after this long without an answer. gRPC itself retries a name that did not
+resolve, as while a pod restarts, less and less often, up to two minutes apart.
+"""
 _DETAILS_TRAILER: Final = "grpc-status-details-bin"
 _CANCELLED: Final[int] = grpc.StatusCode.CANCELLED.value[0]
 _UNAVAILABLE: Final[int] = grpc.StatusCode.UNAVAILABLE.value[0]
 _CLOSED: Final = "the channel is closed"
 _WRITE_CUT: Final = "Internal error from Core"
-"""What gRPC puts in place of the status when a node refuses a stream during a write."""
+"""The text that gRPC reports instead of the status when a node refuses a stream during a write."""
 _NOT_CONNECTED: Final = "failed to connect"
 _HUNG_UP: Final = (
     "it hung up at once, as a node does that has as many connections as it may (open.connections,"
@@ -83,7 +83,7 @@ _LIKELY: Final = {
     "missing selected ALPN": _KAFKA_PORT,
     "Too many open files": "this process has as many as it may: raise ulimit -n, or share a Client",
 }
-"""What is behind words of gRPC when it could not connect."""
+"""The likely cause behind each phrase in gRPC's connection errors."""
 _PERHAPS_TLS: Final = re.compile(
     "socket closed|reset|broken pipe|handshake|ssl|verif|peer name", re.IGNORECASE
 )
@@ -110,10 +110,10 @@ def _failure(error: grpc.aio.AioRpcError) -> TransportError:
 
 
 async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
-    """What came, or why nothing did.
+    """Await a gRPC operation, and return its result or its error.
 
-    Errors are returned and raised elsewhere: whoever keeps one keeps the frames that it passed, and
-    those of gRPC keep their channel, and gRPC at work, long after it was closed.
+    The error is returned, for the caller to raise. A raised error would keep gRPC's frames alive,
+    and with them the channel and gRPC's threads, long after the channel was closed.
     """
     try:
         return await answer
@@ -132,7 +132,7 @@ async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
 
 
 class _GrpcStream:
-    """One bidirectional call; None: it could not begin, or the channel was closed."""
+    """One bidirectional call. The call is None if it could not begin or the channel was closed."""
 
     def __init__(
         self, call: Any | None, explained: Callable[[TransportError], Awaitable[TransportError]]
@@ -162,11 +162,11 @@ class _GrpcStream:
 
     @property
     def lives(self) -> bool:
-        """It has not ended."""
+        """Whether the call is still running."""
         return self._call is not None and not self._call.done()
 
     def release(self) -> None:
-        """Keep nothing of gRPC."""
+        """Cancel the call, and drop all references to gRPC's objects."""
         self.cancel()
         self._call = None
 
@@ -193,8 +193,11 @@ class _GrpcStream:
 
 
 async def _wait_to_begin(call: Any) -> None:
-    """GRPC lets a message wait for ever whose call was cancelled before it had begun, and with the
-    message its channel."""
+    """Wait until a call has begun or ended.
+
+    If a call is cancelled before it begins, gRPC blocks a write forever and keeps the channel
+    alive.
+    """
 
     async def begin() -> None:
         await _outcome(call.wait_for_connection())
@@ -205,25 +208,25 @@ async def _wait_to_begin(call: Any) -> None:
 
 
 class _GrpcChannel:
-    """A gRPC channel; connects when first used, and again after a loss or a fork."""
+    """A gRPC channel that connects on first use, and again after a loss or a fork."""
 
     def __init__(self, address: str, options: Options, tls: TlsFiles | None) -> None:
         self._address, self._options, self._tls = address, options, tls
         self._is_private = tls is not None or is_loopback(address.rpartition(":")[0].strip("[]"))
         self._pem = Pem()
-        """That the channel was made with."""
+        """The certificates with which the channel was created."""
         self._diagnosis, self._diagnosed_s = "", -math.inf
         self._diagnosing = asyncio.Lock()
         self._channel: grpc.aio.Channel | None = None
         self._unary: dict[str, Any] = {}
         self._streams: WeakSet[_GrpcStream] = WeakSet()
         self._asked = 0
-        """Unary calls under way."""
+        """The number of unary calls in progress."""
         self._idle = asyncio.Event()
         self._lost_at_s: float | None = None
-        """When the first call failed of those that did since one was answered."""
+        """The time of the first failed call since the last answer."""
         self._resumed: asyncio.Event | None = None
-        """While the process forks."""
+        """Exists while the process forks, and is set when calls may continue."""
         self._closed = False
         self.loop = asyncio.get_running_loop()
         _FORKS.add(self)
@@ -276,7 +279,7 @@ class _GrpcChannel:
         return outcome
 
     async def _explained(self, error: TransportError) -> TransportError:
-        """With its cause, when that lies in TLS."""
+        """Return the error, with a diagnosis if TLS caused it."""
         if not (error.message.startswith(_NOT_CONNECTED) and _PERHAPS_TLS.search(error.message)):
             return error
         async with self._diagnosing:  # Calls that fail together all get the result.
@@ -297,8 +300,10 @@ class _GrpcChannel:
         return await self._explained(error)
 
     async def _renew(self) -> None:
-        """Begin with another channel if this one stays without an answer, and nobody uses it; or if
-        its certificates were replaced: then streams end as after a loss."""
+        """Drop the gRPC channel if it is idle and unanswered, or its certificates were replaced.
+
+        In the second case, its streams end as they do after a lost connection.
+        """
         if self._tls is not None:
             await self._tls.refresh()
             if self._tls.pem is not self._pem and not self._asked:
@@ -349,7 +354,7 @@ class _GrpcChannel:
         self._resumed = asyncio.Event()
 
     async def suspend(self, within_s: float) -> None:
-        """Streams end at once."""
+        """Hold new calls, wait up to `within_s` for unary calls, and close the gRPC channel."""
         self.hold()
         self._idle.clear()
         if self._asked:
@@ -365,17 +370,17 @@ class _GrpcChannel:
 
 
 class GrpcConnector:
-    """Channels over gRPC. Raises WrongUse where it can not work."""
+    """Creates gRPC channels. Raises WrongUse in a process where gRPC cannot work."""
 
     def __init__(self, client_id: str = "", tls: TlsFiles | None = None) -> None:
-        """`client_id`: the application's name for itself; nodes find it in the user agent."""
+        """Prepare the options. Nodes read `client_id` from the user agent."""
         _FORKS.check()
         self._options, self._tls = CHANNEL_OPTIONS, tls
         if client_id:
             self._options += (("grpc.primary_user_agent", quote(client_id, safe=" ")),)
 
     def connect(self, address: str) -> AuthorizingChannel:
-        """A channel to host:port; nothing is sent yet."""
+        """Return a channel to "host:port" without connecting yet."""
         return _GrpcChannel(address, self._options, self._tls)
 
 

@@ -1,4 +1,4 @@
-"""Calls about many partitions, each asked of its leader, and again until every one is answered."""
+"""Sends a request about many partitions to their leaders, and retries until all are answered."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from streamlog.v1.error_pb2 import Error
 
 
 class Answer(Protocol):
-    """What a leader says of one partition: a message of the protocol."""
+    """A leader's protobuf answer for one partition."""
 
     topic_id: int
     partition: int
@@ -31,11 +31,11 @@ AnswerT = TypeVar("AnswerT", bound=Answer)
 
 
 Ask = Callable[[Connection, Sequence[QuestionT], float], Awaitable[Sequence[AnswerT]]]
-"""Calls one leader, given the time it may take in ms. Raises ClientError."""
+"""A function that calls one leader, with a timeout in milliseconds. It raises ClientError."""
 
 
 class LeaderCalls:
-    """Routing and retries for calls that leaders answer."""
+    """Routes and retries the calls that partition leaders answer."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
         self._metadata = metadata
@@ -46,10 +46,10 @@ class LeaderCalls:
         ask: Ask[QuestionT, AnswerT],
         within_ms: float | None = None,
     ) -> dict[PartitionId, AnswerT]:
-        """An answer for each partition; with `within_ms` those that come in so much time.
+        """Return an answer for each partition, or with `within_ms` those that arrive in time.
 
-        Asking twice must do no harm. Raises the first error that a retry can not help, and, without
-        `within_ms`, the last one after the total timeout.
+        The request must be idempotent. A non-retriable error is raised at once. Without
+        `within_ms`, the last error is raised after the total timeout.
         """
         total_timeout_ms = (
             self._metadata.policy.total_timeout_ms if within_ms is None else within_ms
@@ -93,7 +93,7 @@ class LeaderCalls:
         found: dict[PartitionId, AnswerT],
         total_timeout_ms: float,
     ) -> ClientError | None:
-        """Ask one leader; returns an error worth a retry, raises any other."""
+        """Ask one leader. Return a retriable error, and raise any other."""
         timeout_ms = min(self._metadata.policy.request_timeout_ms, total_timeout_ms)
         try:
             answers = await ask(self._metadata.connections.to(address), questions, timeout_ms)

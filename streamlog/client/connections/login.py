@@ -1,10 +1,11 @@
-"""A layer over any connector that gives each call a bearer token.
+"""Wraps any connector so that each call carries a bearer token.
 
-A unary call whose token is refused had no effect, and is made once more with a new one. A stream whose
-token is refused ends as after a lost connection: its owner begins again with a handshake, which is a
-unary call, and so either goes on or learns that the credentials are no good.
+A unary call whose token is refused had no effect, so it is repeated once with a new token. A stream
+whose token is refused ends as if the connection were lost. Its owner then repeats the handshake,
+which is a unary call, and so either continues or learns that the credentials are invalid.
 
-Invariant: one token is being got at a time, for an address (session tokens) or for all (others).
+Invariant: only one token is fetched at a time, per address for session tokens and overall
+otherwise.
 """
 
 from __future__ import annotations
@@ -37,19 +38,19 @@ from streamlog.model import status_details
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, Reason
 
 _Attempt = asyncio.Task[str | TransportError]
-"""Gets the value of the metadata `authorization`, or why there is none."""
+"""A task that returns the value of the `authorization` metadata, or the error that prevents it."""
 _GIVEN_UP: Final = "the call was given up here"
 
 
 class _Bearer:
-    """The token in use, which callers share, as they do the wait for the next one."""
+    """The current token. Callers share it, and they share the wait for the next one."""
 
     def __init__(self, issue: Callable[[], Awaitable[Issued]], clock: Clock) -> None:
         self._issue, self._clock = issue, clock
         self._attempt: _Attempt | None = None
         self._renew_at_ms = -math.inf
         self.channels = 0
-        """That use it, and are not closed."""
+        """The number of open channels that use this token."""
 
     def current(self) -> _Attempt:
         attempt = self._attempt
@@ -80,13 +81,13 @@ class _Bearer:
 
 
 def _not_sent(error: TransportError) -> NotSent:
-    """A copy, which keeps no frames."""
+    """Copy an error as NotSent, without its traceback."""
     kind = type(error) if isinstance(error, NotSent) else NotSent
     return kind(error.code, error.message, error.details)
 
 
 def _authorization(attempt: _Attempt) -> str:
-    """Of one that is over. Raises NotSent."""
+    """Return the result of a finished attempt. Raises NotSent."""
     if attempt.cancelled():
         raise NotSent(CANCELLED, _GIVEN_UP)
     outcome = attempt.result()
@@ -96,7 +97,7 @@ def _authorization(attempt: _Attempt) -> str:
 
 
 class _Stream:
-    """Begins when the token is there."""
+    """A stream that opens once its token is available."""
 
     def __init__(self, channel: AuthorizingChannel, method: str, bearer: _Bearer) -> None:
         self._channel, self._method, self._bearer = channel, method, bearer
@@ -148,7 +149,7 @@ class _Stream:
 
 
 class _Channel:
-    """To one address."""
+    """A channel to one address that adds the token to each call."""
 
     def __init__(
         self, channel: AuthorizingChannel, bearer: _Bearer, clock: Clock, *, has_sessions: bool
@@ -201,7 +202,7 @@ class _Channel:
 
 
 class LoginConnector:
-    """Channels of the environment's connector, logged in. Raises ValueError for a bad file."""
+    """Adds a login to the environment's channels. Raises ValueError for an unusable secret file."""
 
     def __init__(self, environment: Environment, security: Security) -> None:
         self._connector, self._clock = environment.connector, environment.session_clock
@@ -214,7 +215,7 @@ class LoginConnector:
             self._source = _Bearer(StoredToken(security, environment).issue, self._clock)
 
     def connect(self, address: str) -> Channel:
-        """A channel to host:port; nothing is sent yet."""
+        """Return a channel to "host:port" without connecting yet."""
         channel = cast("AuthorizingChannel", self._connector.connect(address))
         if isinstance(self._source, _Bearer):
             return _Channel(channel, self._source, self._clock, has_sessions=False)

@@ -26,8 +26,8 @@ class OffsetAtTime(NamedTuple):
 
     Attributes:
         offset: The offset that was found.
-        timestamp_ms: The timestamp of the record at that offset in Unix milliseconds, or None if
-            the lookup found no record.
+        timestamp_ms: The timestamp of the record at that offset, in Unix milliseconds. It is None
+            if the node reported none, as at the end of a partition.
     """
 
     offset: int

@@ -1,15 +1,15 @@
-"""What gRPC needs of the process: real threads, and no fork while it runs.
+"""Protects gRPC from forks and from monkey-patched threads.
 
-gRPC's threads do not survive a fork, but its state does: a child of a process with an open channel
-hangs in the first call that it makes. So before a fork the channels of every event loop that runs
-in another thread than the one that forks (that of the blocking clients above all) are closed, and
-gRPC ends with the last of them. In the parent they connect again afterwards, as after any loss; the
-child begins with nothing, and clients that it makes work.
+gRPC's state survives a fork but its threads do not, so the child of a process with an open channel
+hangs in its first call. Before a fork, this module therefore closes the channels of every event
+loop that runs in another thread, above all the loop of the blocking clients. gRPC shuts down with
+the last channel. The parent then reconnects as after any lost connection. The child starts clean,
+and the clients that it creates work.
 
-Channels of a loop that can not run meanwhile, because the fork is made in its thread, stay open.
-Then the first client that the child makes is refused, with what to do about it.
+If the forking thread runs an event loop, that loop's channels cannot be closed. The first client
+that the child creates is then refused, with advice.
 
-`subprocess` does not fork in this sense, nor does the start method "spawn" of multiprocessing.
+This does not affect `subprocess`, or the start method "spawn" of multiprocessing.
 """
 
 from __future__ import annotations
@@ -30,47 +30,47 @@ from streamlog.client.errors import WrongUse
 SUSPEND_TIMEOUT_S: Final = 2.0
 """How long a fork waits for calls to end."""
 END_TIMEOUT_S: Final = 0.5
-"""How long it waits for gRPC to end afterwards: others may use it, too."""
+"""How long a fork then waits for gRPC to shut down. Other code may still be using it."""
 LOOK_S: Final = 0.001
 LOOKS_BEFORE_COLLECTING: Final = 20
 POLLER: Final = "_poll_wrapper"
-"""In the name of the thread that gRPC's asyncio stack runs while it has work."""
+"""A part of the name of the thread that gRPC's asyncio stack runs while it has work."""
 
 CORE_THREADS: Final = ("event_engine", "grpc_", "default-exec", "resolver-exec", "lifeguard")
-"""How the threads of gRPC's core are called."""
+"""The prefixes of the names of gRPC's core threads."""
 
 
 class Suspendable(Protocol):
-    """A channel that can end its calls and begin again."""
+    """A channel that can end its calls before a fork and reconnect afterwards."""
 
     loop: asyncio.AbstractEventLoop
-    """Where it is used."""
+    """The event loop that uses the channel."""
 
     @property
     def is_open(self) -> bool:
-        """It is connected, or has been."""
+        """Whether the underlying gRPC channel exists."""
         ...
 
     def hold(self) -> None:
-        """Let calls wait until `resume`."""
+        """Make new calls wait until `resume`."""
         ...
 
     async def suspend(self, within_s: float) -> None:
-        """Hold, and end every call."""
+        """Hold new calls, and end all running ones."""
         ...
 
     def resume(self) -> None:
-        """Go on."""
+        """Let the held calls continue."""
         ...
 
 
 class Forks:
-    """What a process does around its forks."""
+    """Suspends and resumes the process's channels around a fork."""
 
     def __init__(self) -> None:
         self._begin()
         self._is_stranded = False
-        """GRPC ran in the parent when this process was forked from it."""
+        """Whether gRPC was running in the parent when this process was forked."""
 
     def _begin(self) -> None:
         self._lock = threading.Lock()
@@ -79,7 +79,7 @@ class Forks:
         self._is_forking = self._grpc_runs = False
 
     def add(self, channel: Suspendable) -> None:
-        """A channel was made."""
+        """Register a new channel."""
         with self._lock:
             self._channels.add(channel)
             if self._is_forking:
@@ -87,7 +87,7 @@ class Forks:
                 self._suspended.append(channel)
 
     def check(self) -> None:
-        """Raises WrongUse where gRPC can not work."""
+        """Raise WrongUse if gRPC cannot work in this process."""
         refuse_greenlets()
         if self._is_stranded:
             raise WrongUse(
@@ -98,7 +98,7 @@ class Forks:
             )
 
     def before(self) -> None:
-        """In the thread that forks."""
+        """Suspend the channels. This runs in the thread that forks."""
         with self._lock:
             self._is_forking = True
             channels = list(self._channels)
@@ -115,7 +115,7 @@ class Forks:
         self._grpc_runs = _grpc_runs()
 
     def after_in_parent(self) -> None:
-        """Connect again."""
+        """Let the suspended channels reconnect."""
         with self._lock:
             self._is_forking = False
             suspended, self._suspended = self._suspended, []
@@ -124,14 +124,16 @@ class Forks:
                 channel.loop.call_soon_threadsafe(channel.resume)
 
     def after_in_child(self) -> None:
-        """Begin anew."""
+        """Forget the parent's channels."""
         self._is_stranded = self._is_stranded or self._grpc_runs
         self._begin()
 
 
 def refuse_greenlets() -> None:
-    """Raises WrongUse when gevent or eventlet made greenlets of threads: gRPC's own thread would
-    stop all of them, for ever."""
+    """Raise WrongUse if gevent or eventlet has replaced threads with greenlets.
+
+    gRPC's own thread would then block all of them forever.
+    """
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched("threading"):
         name, remedy = "gevent", "monkey.patch_all(thread=False) or a worker of threads"
@@ -143,7 +145,7 @@ def refuse_greenlets() -> None:
 
 
 def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """GRPC woke this loop for another one: that is no error (grpc/grpc issue 25364)."""
+    """Ignore the errors that occur when gRPC wakes the wrong event loop (grpc/grpc issue 25364)."""
     error = context.get("exception")
     late = isinstance(error, RuntimeError) and str(error) == "Event loop is closed"
     if not (late or isinstance(error, BlockingIOError)):
@@ -151,7 +153,7 @@ def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> N
 
 
 def _runs_elsewhere(loop: asyncio.AbstractEventLoop) -> bool:
-    """It can do something while this thread waits."""
+    """Return whether the loop runs in another thread, so that it can work while this one waits."""
     try:
         return loop.is_running() and asyncio.get_running_loop() is not loop
     except RuntimeError:
@@ -159,7 +161,7 @@ def _runs_elsewhere(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 def await_grpc_end() -> None:
-    """After clients closed: until gRPC's thread has ended, unless others use it, too."""
+    """Wait briefly for gRPC's threads to end after clients closed. Other code may keep them."""
     pause = threading.Event()
     for look in range(round(END_TIMEOUT_S / LOOK_S)):
         if not _grpc_runs():
@@ -170,7 +172,7 @@ def await_grpc_end() -> None:
 
 
 def _grpc_runs() -> bool:
-    """Whether gRPC is at work, or still ends: its core does that in threads of its own."""
+    """Return whether gRPC is running, or is still shutting down in its core threads."""
     if any(POLLER in thread.name for thread in threading.enumerate()):
         return True
     for name in Path("/proc/self/task").glob("*/comm"):  # Linux only

@@ -1,4 +1,4 @@
-"""The real world behind the client's protocols: gRPC, the system's clock and randomness."""
+"""The production `Environment`: gRPC, the system's clocks and its random numbers."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ class SystemClock:
     """The running loop's time and the system's wall clock."""
 
     def monotonic_ms(self) -> float:
-        """Milliseconds of the running event loop."""
+        """Return the running event loop's time in milliseconds."""
         return asyncio.get_running_loop().time() * 1000
 
     def wall_ms(self) -> int:
-        """Unix milliseconds."""
+        """Return the Unix time in milliseconds."""
         return time.time_ns() // 1_000_000
 
 
 class WakingClock(SystemClock):
-    """Counts the time in which the machine was suspended: a laptop that was closed, say."""
+    """A clock that also counts the time during which the machine was suspended."""
 
     _SOURCE = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
     def monotonic_ms(self) -> float:
-        """Milliseconds since the machine was started."""
+        """Return the milliseconds since the machine booted."""
         return time.clock_gettime(self._SOURCE) * 1000
 
 
 def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Environment:
-    """A gRPC transport, threads, and the system's clocks and generator."""
+    """Return an environment with gRPC, threads, and the system's clocks and random numbers."""
     check_text(client_id=client_id)
     # Here, because the simulator needs no gRPC.
     from streamlog.client.connections.grpc_transport import GrpcConnector
@@ -51,7 +51,7 @@ def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Enviro
 def environment_of(
     client_id: str, security: Security | None, environment: Environment | None
 ) -> Environment:
-    """What these arguments of a client come to. Raises TypeError, ValueError."""
+    """Build the environment for a client's arguments. Raises TypeError or ValueError."""
     if security is None:
         if environment is not None:
             return environment

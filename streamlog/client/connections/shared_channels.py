@@ -1,4 +1,4 @@
-"""One channel an address, shared by all objects that a Client makes."""
+"""Shares one channel per address among all objects that a `Client` creates."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from streamlog.client.transport import Channel, ClientStream, Connector
 
 
 class _Lent:
-    """A channel as one object has it: that closes its own calls, not the channel."""
+    """One object's handle on a shared channel. Closing the handle leaves the channel open."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
@@ -29,14 +29,14 @@ class SharedChannels:
         self._by_address: dict[str, Channel] = {}
 
     def connect(self, address: str) -> Channel:
-        """The channel to host:port."""
+        """Return a handle on the shared channel to "host:port"."""
         channel = self._by_address.get(address)
         if channel is None:
             channel = self._by_address[address] = self._connector.connect(address)
         return _Lent(channel)
 
     async def close(self) -> None:
-        """End all of them."""
+        """Close all channels."""
         channels, self._by_address = list(self._by_address.values()), {}
         for channel in channels:
             await channel.close()

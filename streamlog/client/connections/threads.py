@@ -1,4 +1,4 @@
-"""Rare work that would block the event loop."""
+"""Runs rare blocking work in a thread, away from the event loop."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ ResultT = TypeVar("ResultT")
 
 
 async def in_thread(work: Callable[[], ResultT]) -> ResultT:
-    """Not in the loop's executor: that takes no work once the program exits, when producers still
-    flush, and a function that hangs in it would keep the program from ending."""
+    """Run a function in a new daemon thread, and return its result.
+
+    The loop's executor does not fit. It refuses work while the program exits, when producers still
+    flush, and a function that hangs in it would keep the program alive.
+    """
     outcome: Future[ResultT] = Future()
     outcome.set_running_or_notify_cancel()
 

@@ -1,7 +1,7 @@
-"""The certificates of a client, kept fresh, and why a TLS handshake fails.
+"""Reloads a client's certificates, and diagnoses failed TLS handshakes.
 
-gRPC says little more than "Socket closed", so the cause is found by a second handshake with `ssl`.
-That one carries no data and decides nothing: gRPC alone verifies the nodes that are talked to.
+gRPC reports little more than "Socket closed", so a second handshake with `ssl` finds the cause.
+That handshake carries no data and grants no trust: only gRPC verifies the nodes.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ _REMEDIES: Final = {
     62: _WRONG_NAME,
     64: _WRONG_NAME,
 }
-"""By OpenSSL's X509_V_ERR numbers."""
+"""The advice for each of OpenSSL's X509_V_ERR numbers."""
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)")
 
 
 @dataclass(frozen=True, slots=True)
 class Pem:
-    """What the files held at one time."""
+    """A snapshot of the contents of the certificate files."""
 
     ca: bytes | None = None
     cert: bytes | None = None
@@ -53,12 +53,12 @@ class Pem:
 
 
 class TlsFiles:
-    """The last good content of the files. Raises ValueError when they are not good at first."""
+    """The last valid contents of the TLS files. Raises ValueError if they are invalid at first."""
 
     def __init__(
         self, ca_file: File | None, cert_file: File | None = None, key_file: File | None = None
     ) -> None:
-        """`ca_file` None: the system's, else those that come with gRPC."""
+        """Read the files. Without `ca_file`, use the system's CAs, or else those of gRPC."""
         files = (ca_file or ssl.get_default_verify_paths().cafile, cert_file, key_file)
         self._ca, self._cert, self._key = (located(each) if each else None for each in files)
         self.pem = self._read()
@@ -66,7 +66,7 @@ class TlsFiles:
         self._looked_s = time.monotonic()
 
     async def refresh(self) -> None:
-        """Read them again if that is due. What is half replaced is left for the next time."""
+        """Read the files again if that is due. Half-replaced files are left for the next time."""
         if time.monotonic() - self._looked_s >= LOOK_MS / 1_000:
             self._looked_s = time.monotonic()
             await in_thread(self._reload)
@@ -120,7 +120,7 @@ def _context() -> ssl.SSLContext:
 
 
 async def diagnose(address: str, tls: TlsFiles | None) -> str:
-    """What about TLS keeps a client from connecting, and what to do; empty: nothing that is known."""
+    """Return the TLS problem that prevents a connection, with advice, or "" if none is found."""
     try:
         async with asyncio.timeout(DIAGNOSIS_S):
             certificate, is_greeted = await _connect(address, tls.context if tls else _context())

@@ -1,1 +1,1 @@
-"""The consumer: what leaders send, in order, as records."""
+"""The consumer, which fetches batches from leaders and returns their records in order."""

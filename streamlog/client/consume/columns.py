@@ -1,8 +1,7 @@
-"""From a stored batch to columns, in the memory layout of Apache Arrow.
+"""Decodes a stored batch into columns with the memory layout of Apache Arrow.
 
-Buffers are bytes with numbers in this machine's byte order; Arrow takes them without a copy.
-
-Source: Arrow's columnar format, "Validity bitmaps" and "Variable-size Binary Layout".
+The buffers hold numbers in this machine's byte order, and Arrow uses them without a copy. The
+layout is from Arrow's columnar format, "Validity bitmaps" and "Variable-size Binary Layout".
 """
 
 from __future__ import annotations
@@ -23,40 +22,38 @@ from streamlog.v1.batch_pb2 import RecordBatch
 
 
 class BinaryColumn(NamedTuple):
-    """Byte strings; number i is `data[offsets[i] : offsets[i + 1]]`."""
+    """A column of byte strings. Element i is `data[offsets[i] : offsets[i + 1]]`."""
 
     length: int
     validity: bytes | None
-    """A bit for each, the lowest first, 0 for null; None when nothing is null."""
+    """One bit per element, lowest bit first, where 0 means null. It is None if nothing is null."""
     offsets: bytes
-    """int32, `length + 1` of them."""
+    """`length + 1` int32 values."""
     data: bytes
 
 
 class Columns(NamedTuple):
-    """The records of one batch."""
+    """The records of one batch, as columns."""
 
     length: int
     offsets: bytes
-    """int64."""
+    """The records' offsets, as int64 values."""
     timestamps_ms: bytes
-    """int64."""
+    """The records' timestamps, as int64 values."""
     keys: BinaryColumn
     values: BinaryColumn
     header_offsets: bytes
-    """int32, `length + 1` of them: where each record's headers begin in the next two."""
+    """`length + 1` int32 values that say where each record's headers begin in the next two columns.
+    """
     header_names: BinaryColumn
-    """Valid UTF-8, never null."""
+    """The names of all headers. They are valid UTF-8 and never null."""
     header_values: BinaryColumn
 
 
 def decode_columns(
     batch: RecordBatch, topic: str, decompressor: zstandard.ZstdDecompressor
 ) -> Columns:
-    """All records of the batch; none for a control batch.
-
-    The end-to-end checksum is checked first. Raises DataCorrupt.
-    """
+    """Verify the checksum, and decode all records. A control batch has none. Raises DataCorrupt."""
     if batch.format_and_flags & CONTROL:
         return _columns([])
     serialized = stored_records(batch, topic, decompressor)

@@ -1,8 +1,8 @@
-"""From stored batches to records.
+"""Decodes stored batches into records.
 
-Decoding is the consumer's hot path. The compiled codec does it where it can; `parsed_records` is the
-reference. That makes tuples with `tuple.__new__`, because calling a NamedTuple's own constructor
-costs as much again as all of its fields.
+This is the consumer's hot path. The compiled codec does the work where it can, and `parsed_records`
+is the reference implementation. It builds records with `tuple.__new__`, because a NamedTuple's own
+constructor would double the cost.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ _NO_HEADERS: Final[Headers] = ()
 
 
 def checked_payload(batch: RecordBatch, topic: str) -> bytes:
-    """The payload of a data batch, its end-to-end checksum checked.
+    """Verify a data batch's end-to-end checksum, and return its payload.
 
-    Raises DataCorrupt, retriable when the bytes may have been damaged on the way.
+    Raises DataCorrupt, which is retriable if the bytes may have been damaged in transit.
     """
     flags = batch.format_and_flags
     if flags & VERSION_MASK > FORMAT_VERSION or flags & ENCRYPTED:
@@ -57,7 +57,7 @@ def checked_payload(batch: RecordBatch, topic: str) -> bytes:
 def stored_records(
     batch: RecordBatch, topic: str, decompressor: zstandard.ZstdDecompressor
 ) -> bytes:
-    """The serialized RecordSet of a data batch. Raises DataCorrupt, as `checked_payload` does."""
+    """Return the uncompressed, serialized RecordSet of a data batch. Raises DataCorrupt."""
     payload = checked_payload(batch, topic)
     try:
         return inflate(payload, codec_of(batch), batch.uncompressed_bytes, decompressor)
@@ -66,19 +66,19 @@ def stored_records(
 
 
 def codec_of(batch: RecordBatch) -> int:
-    """CODEC_NONE or CODEC_ZSTD."""
+    """Return the batch's compression, CODEC_NONE or CODEC_ZSTD."""
     return (batch.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
 
 def base_of(batch: RecordBatch) -> compiled.Base:
-    """What the compiled codec must know of the batch's header."""
+    """Return the fields of the batch's header that the compiled codec needs."""
     if batch.format_and_flags & APPEND_TIME:
         return batch.base_offset, batch.max_timestamp_ms, True
     return batch.base_offset, batch.first_timestamp_ms, False
 
 
 def corrupt(batch: RecordBatch, topic: str, error: MalformedPayload) -> DataCorrupt:
-    """What to raise for a payload that its producer made wrong."""
+    """Return the error for a payload that its producer built incorrectly."""
     message = f"{_place(batch, topic)}: {error}"
     return DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS)
 
@@ -93,9 +93,9 @@ def decode_records(
     from_offset: int,
     decompressor: zstandard.ZstdDecompressor,
 ) -> list[ConsumerRecord]:
-    """The batch's records from an offset on; empty for control batches.
+    """Verify the checksum, and decode the records from `from_offset` on.
 
-    The end-to-end checksum is checked first. Raises DataCorrupt.
+    A control batch has no records. Raises DataCorrupt.
     """
     if batch.format_and_flags & CONTROL:
         return []
@@ -113,7 +113,7 @@ def decode_records(
 
 
 def parsed_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[ConsumerRecord]:
-    """The records of the batch's RecordSet, by way of protobuf. Raises DataCorrupt."""
+    """Decode a RecordSet with the protobuf library. Raises DataCorrupt."""
     try:
         decoded = RecordSet.FromString(serialized).records
     except DecodeError as error:
@@ -176,12 +176,12 @@ def parsed_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Co
 
 
 def _has_no_headers(serialized: bytes, records: Sequence[Record]) -> bool:
-    """Whether no record has a header, for certain; False: each must be asked, which costs a fifth
-    of the decoding.
+    """Return True if it is certain that no record has a header.
 
-    A header begins with the byte 0x1A. Of records without headers, numbered from 0 without gaps,
-    one has that byte as its offset delta (26; from 3,328 on, two-byte deltas hold it too). When
-    it occurs no more often than that, it begins no header.
+    Otherwise each record must be checked, which takes a fifth of the decoding time. A header begins
+    with the byte 0x1A. Among records that are numbered from 0 without gaps, one has that byte as
+    its offset delta (26), and from 3,328 on two-byte deltas contain it too. If the byte occurs no
+    more often than that, it begins no header.
     """
     if len(records) > 26 * 128:
         return False

@@ -1,10 +1,10 @@
-"""The Fetch stream to one node: positions and credit out, batches in.
+"""The Fetch stream to one node, which sends positions and credit and receives batches.
 
-The node sends what is committed as it commits, within the credit; credit comes back as the
-application takes what arrived. So at most `credit_bytes` (and one response) a leader wait here.
+The node pushes batches as they commit, within the credit. Credit is returned as the application
+takes the batches. So at most `credit_bytes` plus one response per leader wait in the client.
 
-Invariant: credit granted on a call minus bytes received on it is what the node may still send;
-a response gives its bytes back once, when it is taken or dropped.
+Invariant: the credit granted on a call, minus the bytes received on it, is what the node may still
+send. A response returns its bytes once, when it is taken or dropped.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from streamlog.v1.log_service_pb2 import (
 )
 
 CREDIT_PARTS: Final = 4
-"""Credit goes back when a quarter of it was taken, not with every response."""
+"""Credit is returned once a quarter of it has been used, and not for every response."""
 
 
 @dataclass(frozen=True, slots=True)
 class FetchPolicy:
-    """How much to ask for at once; bytes and milliseconds."""
+    """The consumer's options for fetch requests."""
 
     response_bytes: int
     credit_bytes: int
@@ -44,12 +44,11 @@ class FetchPolicy:
 
 @dataclass(slots=True, eq=False)
 class PartitionFetch:
-    """Where a partition is read.
+    """The fetch state of one partition.
 
-    Invariant: no two requests of a stream have the same `session_epoch`, so that an answer to an
-    older one is told from those to this one, also when the partition was removed and came back with
-    another state; `generation` grows when the application moves the position, so that what was
-    fetched before is dropped.
+    Invariant: no two requests on a stream have the same `session_epoch`. This identifies responses
+    to an older request, even if the partition was removed and added again with a new state.
+    `generation` grows when the position is moved, so that earlier responses are dropped.
     """
 
     topic: str
@@ -57,43 +56,44 @@ class PartitionFetch:
     partition: int
     backoff: Backoff
     position: int | None = None
-    """Next offset to deliver."""
+    """The next offset to deliver."""
     fetch_offset: int = 0
-    """Next offset to fetch."""
+    """The next offset to fetch."""
     high_watermark: int | None = None
     generation: int = 0
     session_epoch: int = 0
     stream: FetchStream | None = None
     follower_address: str = ""
-    """Where its leader said to fetch it; until anything goes wrong there."""
+    """The follower that the leader redirected to. Any error there clears it."""
     paused: bool = False
     blocked: asyncio.TimerHandle | None = None
     corrupt_count: int = 0
     damaged_since_ms: float | None = None
-    """The leader can not read on: stored bytes are damaged there. Since then, or since the
-    application was told."""
+    """When the leader first reported damaged bytes at this position, or when that was last raised
+    to the application.
+    """
 
 
 class FetchOwner(Protocol):
-    """What a stream tells its owner."""
+    """The events that a `FetchStream` reports to its owner."""
 
     def on_response(
         self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
     ) -> None:
-        """Batches, a redirect or an error, of a partition that is on this stream."""
+        """Handle batches, a redirect or an error for a partition on this stream."""
         ...
 
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
-        """These partitions are on no stream any more."""
+        """Handle partitions that have lost their stream."""
         ...
 
     def on_defect(self, error: BaseException) -> None:
-        """A task of the stream ended in a way that nobody foresaw."""
+        """Handle an unexpected exception in a task of the stream."""
         ...
 
 
 class FetchCall:
-    """One call, with the credit that is owed to it."""
+    """One Fetch call, with the credit that the client owes it."""
 
     def __init__(self, call: ClientStream, wake: asyncio.Event, credit_bytes: int) -> None:
         self.call = call
@@ -103,13 +103,13 @@ class FetchCall:
         self._owed_bytes = credit_bytes
 
     def give_back(self, size_bytes: int) -> None:
-        """A response was taken or dropped."""
+        """Return the credit of a response that was taken or dropped."""
         self._owed_bytes += size_bytes
         if self._owed_bytes * CREDIT_PARTS >= self._credit_bytes and not self.lost:
             self._wake.set()
 
     def take_credit(self) -> int:
-        """Credit to grant now; 0 while it is too little to be worth a message."""
+        """Return the credit to grant now, or 0 if it is too little to be worth a message."""
         if self._owed_bytes * CREDIT_PARTS < self._credit_bytes:
             return 0
         owed, self._owed_bytes = self._owed_bytes, 0
@@ -117,7 +117,7 @@ class FetchCall:
 
 
 class FetchStream:
-    """The consumer's way to one node."""
+    """Fetches partitions from one node, and opens a call whenever one is needed."""
 
     def __init__(self, connection: Connection, owner: FetchOwner, policy: FetchPolicy) -> None:
         self.address = connection.address
@@ -134,7 +134,7 @@ class FetchStream:
         self._tasks.start(self._send_loop())
 
     def add(self, state: PartitionFetch) -> None:
-        """Fetch the partition from its `fetch_offset` on; moves it when it is here already."""
+        """Fetch a partition from its `fetch_offset`, or move it there if it is already fetched."""
         key = (state.topic_id, state.partition)
         self._session_epochs += 1
         state.session_epoch = self._session_epochs
@@ -145,7 +145,7 @@ class FetchStream:
         self._wake.set()
 
     def remove(self, state: PartitionFetch) -> None:
-        """Fetch the partition no more."""
+        """Stop fetching a partition."""
         key = (state.topic_id, state.partition)
         if self._states.get(key) is state:
             del self._states[key]

@@ -1,13 +1,13 @@
-"""Keeps partitions fetched from their leaders, and hands out what came, in order, undecoded.
+"""Fetches partitions from their leaders, and provides the undecoded batches in order.
 
-What leaders push waits here until it is taken; the credit that was granted for it goes back then,
-so memory is bounded by the credit a leader. A partition whose leader moved is asked for again, from
-the offset after the last that arrived, at the new one. So is one that its leader redirects to a follower
-in the consumer's rack; after any trouble there the leader is asked again.
+Responses wait here until they are taken, and only then is their credit returned. Memory is
+therefore bounded by the credit per leader. When a leader changes, the partition is requested from
+the new one, at the offset after the last batch received. The same happens when a leader redirects
+to a follower in the consumer's rack. After any error at the follower, the leader is asked again.
 
 Invariants:
-- Batches of a partition are handed out in the order of their offsets, each once, from its position.
-- A move drops what was fetched before it (`PartitionFetch.generation`).
+- The batches of a partition are provided once each, in offset order, starting at its position.
+- A move drops everything that was fetched before it (`PartitionFetch.generation`).
 - `PartitionFetch.position` is the offset after the last batch that was taken.
 """
 
@@ -47,10 +47,10 @@ from streamlog.v1.log_service_pb2 import FetchResponse
 ROUTE_MS_FIRST: Final = 20
 ROUTE_MS_MAX: Final = 1_000
 DENIED_PAUSE_MS: Final = 2_000
-"""Before what was denied is asked for again."""
+"""The pause before a denied request is repeated."""
 
 OnOutOfRange = Callable[[PartitionFetch, OffsetOutOfRange], None]
-"""A position is not in the log; calls `move`, `remove` or `failed`."""
+"""Handles a position that is outside the log, by calling `move`, `remove` or `failed`."""
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class _Fetched:
 
 
 class Fetcher:
-    """Fetches what it is told to; implements FetchOwner."""
+    """Routes partitions to fetch streams, and queues their responses. It is a `FetchOwner`."""
 
     def __init__(
         self,
@@ -84,13 +84,14 @@ class Fetcher:
         self._arrived = asyncio.Event()
         self._tasks = Tasks(self.on_defect)
         self._gone: dict[PartitionFetch, TopicUnknown] = {}
-        """Nothing can come of these any more, and why."""
+        """The partitions whose topic was deleted, with the error that reported it."""
         self._denied: dict[str, tuple[float, ClientError]] = {}
-        """By topic: when the application was last told that it may not read it, and what."""
+        """The last denial that was raised to the application for each topic, with its time."""
         self._broken: ClientError | None = None
         self.follows_group = False
-        """Somebody else says what exists: a partition that a leader does not know is on its way, or
-        about to be taken away."""
+        """Whether a consumer group assigns the partitions. A partition that its leader does not
+        know is then either new or about to be revoked, so the fetch is retried.
+        """
         self._closed = False
 
     def start(self) -> None:
@@ -99,7 +100,7 @@ class Fetcher:
         self._tasks.start(self._metadata.keep_fresh())
 
     async def close(self) -> None:
-        """Fetch no more; whoever waits is woken."""
+        """Stop fetching, and wake all waiters."""
         if self._closed:
             return
         self._closed = True
@@ -114,22 +115,22 @@ class Fetcher:
 
     @property
     def partitions(self) -> list[TopicPartition]:
-        """Those that are fetched, or paused."""
+        """The partitions that are fetched or paused."""
         return list(self._states)
 
     @property
     def is_empty(self) -> bool:
-        """No partition is fetched, or paused."""
+        """Whether no partition is fetched or paused."""
         return not self._states
 
     def state_of(self, pair: TopicPartition) -> PartitionFetch | None:
-        """Where the partition is read, if it is."""
+        """Return the fetch state of a partition, or None if it has none."""
         return self._states.get(pair)
 
     def add(
         self, pair: TopicPartition, topic_id: int, offset: int, *, paused: bool = False
     ) -> PartitionFetch:
-        """Fetch a partition from an offset on; `paused`: once it is resumed."""
+        """Start fetching a partition at an offset. With `paused`, wait for `resume` first."""
         backoff = Backoff(ROUTE_MS_FIRST, ROUTE_MS_MAX, self._metadata.environment.random)
         state = PartitionFetch(pair.topic, topic_id, pair.partition, backoff)
         state.paused = paused
@@ -138,11 +139,11 @@ class Fetcher:
         return state
 
     def remove(self, pair: TopicPartition) -> None:
-        """Fetch it no more, and forget what was fetched. Its position is lost."""
+        """Stop fetching a partition, and forget its responses and its position."""
         self.detach(self._states.pop(pair))
 
     def move(self, state: PartitionFetch, offset: int) -> None:
-        """Go on from an offset."""
+        """Continue a partition from another offset."""
         self._gone.pop(state, None)
         state.generation += 1
         state.position = state.fetch_offset = offset
@@ -150,7 +151,7 @@ class Fetcher:
             self._route(state)
 
     def detach(self, state: PartitionFetch) -> None:
-        """Stop fetching it, and forget what was fetched."""
+        """Stop fetching a partition, and drop its responses."""
         self._gone.pop(state, None)
         state.generation += 1
         self._unblock(state)
@@ -158,14 +159,14 @@ class Fetcher:
             state.stream.remove(state)
 
     def pause(self, state: PartitionFetch) -> None:
-        """Stop until `resume`; goes on where it stopped."""
+        """Stop fetching a partition until `resume`, and keep its position."""
         state.paused = True
         self.detach(state)
         assert state.position is not None
         state.fetch_offset = state.position
 
     def resume(self, state: PartitionFetch) -> None:
-        """Go on."""
+        """Continue fetching a paused partition."""
         if state.paused:
             state.paused = False
             self._route(state)
@@ -173,9 +174,11 @@ class Fetcher:
     # What came.
 
     def current(self) -> tuple[PartitionFetch, RecordBatch] | None:
-        """The next batch, if one is there; it stays the next until `taken`. Raises what went
-        wrong with a partition, once; that a topic was deleted, and a defect of the client, each
-        time."""
+        """Return the next batch, or None. The same batch is returned until `taken` is called.
+
+        A partition's error is raised once. A deleted topic or a bug in the client is raised on
+        every call.
+        """
         while self._fetched:
             fetched = self._fetched[0]
             state, response = fetched.state, fetched.response
@@ -195,7 +198,7 @@ class Fetcher:
         return None
 
     def taken(self) -> None:
-        """The current batch was handed out."""
+        """Advance past the current batch."""
         fetched = self._fetched[0]
         batch = fetched.response.batches[fetched.next_batch]
         fetched.next_batch += 1
@@ -203,16 +206,16 @@ class Fetcher:
         state.position = max(state.position or 0, batch.base_offset + batch.last_offset_delta + 1)
 
     def failed(self, state: PartitionFetch, error: ClientError) -> None:
-        """The partition can not be read on: it ends with this error."""
+        """Stop fetching a partition that cannot be read, and queue its error."""
         self.detach(state)
         self.tell(error)
 
     def is_gone(self, pair: TopicPartition) -> bool:
-        """Its topic was deleted since it was assigned."""
+        """Return whether the partition's topic was deleted since it was assigned."""
         return self._states.get(pair) in self._gone
 
     def _of_topic(self, state: PartitionFetch, error: TopicUnknown) -> TopicUnknown:
-        """The node knows the topic's id only."""
+        """Add the topic's name to the error, because the node knows only its id."""
         self._metadata.request_refresh()
         known = self._metadata.known_topic(state.topic)
         is_new = known is not None and known.topic_id != state.topic_id
@@ -226,12 +229,12 @@ class Fetcher:
         )
 
     def tell(self, error: ClientError) -> None:
-        """Something that the application should know went wrong: it is raised once."""
+        """Queue an error to be raised to the application once."""
         self._errors.append(error)
         self._arrived.set()
 
     def denied(self, topic: str, error: ClientError) -> None:
-        """The topic may not be read: that is raised at once, and now and then while it lasts."""
+        """Report a denied topic at once, and then periodically while the denial lasts."""
         now_ms = self._metadata.environment.clock.monotonic_ms()
         told = self._denied.get(topic)
         if told is None or now_ms - told[0] >= self._metadata.policy.total_timeout_ms:
@@ -241,18 +244,18 @@ class Fetcher:
             self.tell(error)
 
     def forget_denial(self, topic: str) -> None:
-        """It is over, or of no interest."""
+        """Withdraw a topic's denial, because it has ended or no longer matters."""
         told = self._denied.pop(topic, None)
         if told is not None and told[1] in self._errors:
             self._errors.remove(told[1])
 
     async def arrival(self) -> None:
-        """Return when something came since the last `current` that was None, or went wrong."""
+        """Wait for a response or an error. Call it after `current` has returned None."""
         self._arrived.clear()
         await self._arrived.wait()
 
     def wake(self) -> None:
-        """End the wait in `arrival`: something else changed."""
+        """End the wait in `arrival`, because something else has changed."""
         self._arrived.set()
 
     def _drop_first(self) -> None:
@@ -267,7 +270,7 @@ class Fetcher:
             state.blocked = None
 
     def _route(self, state: PartitionFetch) -> None:
-        """Ask the partition's leader for it; when none is known, try again soon."""
+        """Request a partition from its leader, or retry soon if no leader is known."""
         self._unblock(state)
         if (
             self._closed
@@ -297,7 +300,7 @@ class Fetcher:
         state.blocked = loop.call_later(wait_ms / 1_000, self._route, state)
 
     def _on_metadata(self) -> None:
-        """Who has lost a leader, and may not ask for the next one, is denied by none."""
+        """Report a denied metadata request for partitions that have no leader to report it."""
         for state in self._states.values():
             if state.blocked is not None and (denial := self._metadata.denial(state.topic)):
                 self.denied(state.topic, denial)
@@ -307,7 +310,7 @@ class Fetcher:
     def on_response(
         self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
     ) -> None:
-        """Batches, a redirect or an error, of a partition."""
+        """Handle batches, a redirect or an error for a partition."""
         if response.HasField("error"):
             call.give_back(size_bytes)
             self._refused(state, from_wire(response.error))
@@ -350,7 +353,10 @@ class Fetcher:
             self.failed(state, error)
 
     def _damaged(self, state: PartitionFetch, error: DataCorrupt) -> None:
-        """Most damage is repaired within seconds; what lasts must not look like a quiet topic."""
+        """Retry a damaged position, and report it if the damage lasts.
+
+        Most damage is repaired within seconds. Lasting damage must not look like an idle topic.
+        """
         now_ms = self._metadata.environment.clock.monotonic_ms()
         if state.damaged_since_ms is None:
             state.damaged_since_ms = now_ms
@@ -363,7 +369,7 @@ class Fetcher:
         self._route_later(state, error.retry_after_ms)
 
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
-        """A connection broke: perhaps its node did."""
+        """Route partitions again after their connection broke."""
         for state in states:
             state.follower_address = ""
             if is_denial(error):
@@ -372,6 +378,6 @@ class Fetcher:
                 self._route_later(state, error.retry_after_ms)
 
     def on_defect(self, error: BaseException) -> None:
-        """A task died: whoever waits is told."""
+        """Fail all readers, because a task has died."""
         self._broken = self._broken or defect("consumer", error)
         self._arrived.set()

@@ -1,7 +1,7 @@
-"""Where the last N records of a partition begin.
+"""Finds the offset at which the last N records of a partition begin.
 
-Offsets have holes: control batches take some, and so does what was cleaned away. Whoever counts
-offsets back from the end gets fewer records than were asked for; here the records are counted.
+Offsets have gaps, where control batches and removed records are. Counting offsets back from the end
+would give too few records, so this module counts the records themselves.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ from streamlog.client.records import ConsumerRecord, TopicPartition
 POLL_MS: Final = 500
 RECORDS_AT_ONCE: Final = 5_000
 STEP_OFFSETS: Final = 1_000
-"""How far to look further back at first, for the few records that holes stood for."""
+"""The first step further back, to find the few records that gaps have displaced."""
 
 Bounds = Mapping[TopicPartition, tuple[int, int]]
-"""Start and end, exclusive, of each partition."""
+"""The start and the exclusive end of each partition."""
 
 
 class BoundedReading:
-    """Partitions that a consumer reads from somewhere to an end each.
+    """Limits a consumer's reading to an end offset per partition.
 
-    Invariant: no record at or behind its partition's end is let through, and a partition that has
-    reached it is read no further.
+    Invariant: no record at or after its partition's end passes, and a partition that has reached
+    its end is not read further.
     """
 
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
         self._consumer = consumer
         self._ends = ends
         self._open = dict(ends)
-        """Of the partitions that have not reached theirs."""
+        """The ends of the partitions that have not reached them yet."""
 
     async def is_read(self) -> bool:
-        """Whether every partition has reached its end."""
+        """Pause the partitions that have reached their end, and return whether all have."""
         for pair, end in list(self._open.items()):
             if await self._consumer.position(pair) >= end:
                 self._consumer.pause(pair)
@@ -44,16 +44,15 @@ class BoundedReading:
         return not self._open
 
     def within(self, pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
-        """Those before the end."""
+        """Return the records that are before their partition's end."""
         end = self._ends[pair]
         return [record for record in records if record.offset < end]
 
 
 async def last_records(consumer: Consumer, bounds: Bounds, count: int) -> dict[TopicPartition, int]:
-    """The offset at which the last `count` records of each partition begin; its start when it
-    holds fewer.
+    """Return the offset of each partition's last `count` records, or its start if it has fewer.
 
-    The consumer is assigned the partitions, and is to be placed anew. Raises ClientError.
+    This changes the consumer's assignment and positions. Raises ClientError.
     """
     places = {pair: end for pair, (_, end) in bounds.items()}
     missing = dict.fromkeys(bounds, count)
@@ -73,8 +72,10 @@ async def last_records(consumer: Consumer, bounds: Bounds, count: int) -> dict[T
 async def _read(
     consumer: Consumer, stretches: Bounds, wanted: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, tuple[int, deque[int]]]:
-    """How many records each stretch holds; where they may be more than are wanted, also the
-    offsets of the last ones, so many."""
+    """Count the records in each stretch.
+
+    If a stretch may hold more than are wanted, also return the offsets of the last wanted ones.
+    """
     found = {
         pair: (0, deque[int](maxlen=wanted[pair] if high - low > wanted[pair] else 0))
         for pair, (low, high) in stretches.items()

@@ -1,7 +1,7 @@
-"""Which partitions a consumer reads, and where each is begun.
+"""Tracks which partitions a consumer reads, and finds the offset at which each starts.
 
-A partition that was assigned waits here until its first offset is known; then the fetcher has it.
-One whose position is not in the log comes back here, and a policy decides.
+An assigned partition waits here until its start offset is known ("placed"), and then goes to the
+fetcher. If its position turns out to be outside the log, it comes back and a policy decides.
 """
 
 from __future__ import annotations
@@ -36,21 +36,23 @@ _LOG = logging.getLogger("streamlog.client")
 
 
 class Placement:
-    """Between the application, which names partitions, and the fetcher, which needs offsets."""
+    """Turns assigned partitions into the start offsets that the fetcher needs."""
 
     fetcher: Fetcher
-    """Set once, right after both were made."""
+    """The fetcher. It is set once, right after both objects are created."""
     recall: (
         Callable[[Sequence[TopicPartition]], Awaitable[Mapping[TopicPartition, GroupStart]]] | None
     )
-    """Of a consumer that commits: where its group says to begin these."""
+    """Returns the consumer group's start for these partitions, if the consumer only commits."""
     keep: Callable[[Mapping[TopicPartition, int]], Awaitable[None]] | None
-    """Of a consumer with a group: commits where a policy puts these, before they are read. A later
-    owner would find another answer, and pass over what came meanwhile."""
+    """Commits the offsets that a policy chose before they are read, if there is a consumer group.
+
+    Otherwise a later owner would apply the policy again, and skip the records in between.
+    """
     on_placed: Callable[[TopicPartition, int], None] | None
-    """Told where a partition is begun, or begun anew as a policy says."""
+    """Is called with a partition's start offset, also after a policy has reset it."""
     on_removed: Callable[[TopicPartition], None] | None
-    """Told which is read no more, while its position is still known."""
+    """Is called when a partition is removed, while its position is still known."""
 
     def __init__(
         self,
@@ -66,35 +68,35 @@ class Placement:
         self._policies = policies
         self._on_reset = on_reset
         self._wanted: dict[TopicPartition, Start] = {}
-        """Assigned, and not yet placed at an offset."""
+        """The assigned partitions that have no start offset yet."""
         self._lost: dict[TopicPartition, tuple[int, Literal["below_start", "above_end"]]] = {}
-        """Of those, the ones that come back with a position that is not in the log."""
+        """The wanted partitions that came back because their position was outside the log."""
         self._paused: dict[TopicPartition, None] = {}
-        """By the application."""
+        """The partitions that the application has paused."""
         self._held: dict[TopicPartition, None] = {}
-        """By its group: not to be handed out yet, or no more."""
+        """The partitions that the consumer group holds back, because they are arriving or leaving.
+        """
         self._denied_timer: asyncio.TimerHandle | None = None
-        """While all that is not placed was denied a moment ago."""
+        """Is pending while all unplaced partitions were recently denied."""
         self._is_outdated = False
-        """A topic was deleted: what is known of its name is of before."""
+        """Whether a topic was deleted, so that its cached metadata is stale."""
         self.missing = asyncio.Event()
-        """Set when a partition may have to be placed: for a member, who does that in the
-        background."""
+        """Is set when a partition may need a start offset. A member finds it in the background."""
         self.recall = self.keep = None
         self.on_placed = self.on_removed = None
 
     @property
     def assignment(self) -> list[TopicPartition]:
-        """Partitions that are read or will be."""
+        """The partitions that are being read or are waiting for a start offset."""
         return [*self.fetcher.partitions, *self._wanted]
 
     @property
     def is_empty(self) -> bool:
-        """Nothing is assigned."""
+        """Whether nothing is assigned."""
         return self.fetcher.is_empty and not self._wanted
 
     def without_position(self) -> Start:
-        """Where to begin what has no position. Raises PositionUnknown."""
+        """Return the start for a partition without a position. Raises PositionUnknown."""
         if self._policies.no_position == "error":
             raise PositionUnknown(
                 "no start was named, and the policy no_position is 'error'",
@@ -103,7 +105,7 @@ class Placement:
         return self._policies.no_position
 
     def assign(self, pairs: Sequence[TopicPartition], start: Start | None) -> None:
-        """These and no others. Raises PositionUnknown."""
+        """Replace the assignment. Raises PositionUnknown."""
         allowed = ("earliest", "latest", *(("committed",) if self.recall is not None else ()))
         if start is None:
             start = "committed" if self.recall is not None else self.without_position()
@@ -133,27 +135,31 @@ class Placement:
     # What a group gives and takes.
 
     def expect(self, pair: TopicPartition, told: GroupStart) -> None:
-        """Read it as soon as it is released, from where the group says."""
+        """Add a held partition, which starts where the consumer group says once it is released."""
         self._wanted[pair] = self._by_group(told)
         self._held[pair] = None
 
     def _by_group(self, told: GroupStart) -> Start:
-        """Where a group says to begin; "committed": the policy `no_position` has to. Who wants an
-        error gets it for what is younger than the group, too."""
+        """Convert the consumer group's start. "committed" means that `no_position` must decide.
+
+        With the policy "error", a partition younger than the consumer group is an error too.
+        """
         if told is None or (told == "earliest" and self._policies.no_position == "error"):
             return "committed"
         return told
 
     def hold(self, pair: TopicPartition) -> None:
-        """Hand out nothing of it, until it is released or removed."""
+        """Return no records of a partition until it is released or removed."""
         self._held[pair] = None
         state = self.fetcher.state_of(pair)
         if state is not None:
             self.fetcher.pause(state)
 
     def release(self, pair: TopicPartition) -> None:
-        """It may be read. Raises PositionUnknown when somebody has to say from where: it waits for
-        a `seek`."""
+        """Allow a held partition to be read.
+
+        Raises PositionUnknown if it has no start, and the partition then waits for a `seek`.
+        """
         self._held.pop(pair, None)
         self.missing.set()
         if self._wanted.get(pair) == "committed":
@@ -168,7 +174,7 @@ class Placement:
             self.fetcher.resume(state)
 
     def remove(self, pair: TopicPartition) -> None:
-        """Read it no more."""
+        """Remove a partition from the assignment."""
         for kept in (self._wanted, self._lost, self._paused, self._held):
             kept.pop(pair, None)
         if self.on_removed is not None:
@@ -178,7 +184,7 @@ class Placement:
 
     @property
     def unplaced(self) -> list[TopicPartition]:
-        """May be read, and have no offset yet; without those that wait for a `seek`."""
+        """The readable partitions without a start offset, except those that wait for a `seek`."""
         return [
             pair
             for pair, start in self._wanted.items()
@@ -188,7 +194,7 @@ class Placement:
     # What the application asks for.
 
     def pause(self, pair: TopicPartition) -> None:
-        """Hand out nothing of it until `resume`. Raises ValueError when it is not assigned."""
+        """Pause a partition. Raises ValueError if it is not assigned."""
         self._check_assigned(pair)
         self._paused[pair] = None
         state = self.fetcher.state_of(pair)
@@ -196,7 +202,7 @@ class Placement:
             self.fetcher.pause(state)
 
     def resume(self, pair: TopicPartition) -> None:
-        """Go on. Raises ValueError when it is not assigned."""
+        """Resume a partition. Raises ValueError if it is not assigned."""
         self._check_assigned(pair)
         self._paused.pop(pair, None)
         state = self.fetcher.state_of(pair)
@@ -208,7 +214,7 @@ class Placement:
             self.state_of(pair)
 
     def seek(self, pair: TopicPartition, offset: int) -> None:
-        """Go on from an offset. Raises ValueError when it is not assigned."""
+        """Move a partition to an offset. Raises ValueError if it is not assigned."""
         if pair in self._wanted:
             self._wanted[pair] = offset
             self._lost.pop(pair, None)
@@ -217,14 +223,14 @@ class Placement:
             self.fetcher.move(self.state_of(pair), offset)
 
     def state_of(self, pair: TopicPartition) -> PartitionFetch:
-        """Where it is read. Raises ValueError when it is not."""
+        """Return a partition's fetch state. Raises ValueError if it has none."""
         state = self.fetcher.state_of(pair)
         if state is None:
             raise ValueError(f"{pair.topic}/{pair.partition} is not assigned")
         return state
 
     async def place_allowed(self) -> None:
-        """As `place`, for whoever reads: a topic that is denied does not hold up the others."""
+        """Find start offsets as `place` does, but let no denied topic delay the others."""
         if not self._wanted or self._denied_timer is not None:
             return
         try:
@@ -246,8 +252,11 @@ class Placement:
         self.fetcher.wake()
 
     async def place(self, topic_ids: Mapping[TopicPartition, int] | None = None) -> None:
-        """Give every newly assigned partition its first offset; or some, if their topics still have
-        these ids."""
+        """Find the start offset of every new partition, and pass it to the fetcher.
+
+        With `topic_ids`, place only those partitions, and only if their topics still have these
+        ids.
+        """
         if not self._wanted:
             return
         if self._is_outdated:
@@ -281,8 +290,11 @@ class Placement:
                     self._report(pair, before, offset, why)
 
     async def _keep(self, start: Start, offsets: Mapping[TopicPartition, int]) -> None:
-        """See `keep`. "earliest" is the same later on, unless the group has a position that has to be
-        replaced."""
+        """Commit the offsets that a policy chose.
+
+        "earliest" is safe to apply again later, so it is committed only to replace an invalid
+        offset.
+        """
         fresh = {
             pair: offset
             for pair, offset in offsets.items()
@@ -296,7 +308,7 @@ class Placement:
     async def _starts(
         self, topic_ids: Mapping[TopicPartition, int] | None
     ) -> dict[TopicPartition, Start]:
-        """Where to begin these, the committed offsets looked up."""
+        """Return the start of each wanted partition, after looking up committed offsets."""
         starts = {
             pair: start
             for pair, start in self._wanted.items()
@@ -318,13 +330,13 @@ class Placement:
     async def offsets(
         self, pairs: Sequence[TopicPartition], position: Position
     ) -> dict[TopicPartition, OffsetAtTime]:
-        """Offsets of partitions. Raises TopicUnknown, ValueError, ConnectionLost."""
+        """Look up a position in partitions. Raises TopicUnknown, ValueError or ConnectionLost."""
         ids = await self._metadata.partition_ids(pairs)
         found = await self._lookup.find(list(ids.values()), position)
         return dict(zip(ids, found, strict=True))
 
     def out_of_range(self, state: PartitionFetch, error: OffsetOutOfRange) -> None:
-        """The leader does not have the position: do as the policy says."""
+        """Apply the policy to a position that is outside the leader's log."""
         error = _of_partition(state, error)
         try:
             first = int(error.metadata["log_start_offset"])
@@ -362,7 +374,7 @@ class Placement:
 
 
 def _of_partition(state: PartitionFetch, error: OffsetOutOfRange) -> OffsetOutOfRange:
-    """Which partition to seek: the application reads many, the leader was asked about one."""
+    """Add the partition to the error, so that the application knows which one to seek."""
     return OffsetOutOfRange(
         f"{state.topic}/{state.partition}: {error.message}",
         reason=error.reason,

@@ -1,7 +1,7 @@
-"""From stored batches to what the application gets: decoded, deserialized, cut to size.
+"""Decodes and deserializes fetched batches, and cuts them to the size that the caller wants.
 
-Invariant: the position of a partition is the offset after the last record that `take` returned,
-also while a part of a decoded batch waits here.
+Invariant: a partition's position is the offset after the last record that `take` returned, even
+while the rest of a decoded batch waits here.
 """
 
 from __future__ import annotations
@@ -24,35 +24,36 @@ from streamlog.model.record_set import new_decompressor
 from streamlog.v1.batch_pb2 import RecordBatch
 
 CORRUPT_RETRIES_MAX: Final = 3
-"""A batch that fails its end-to-end checksum is fetched again so often before it is an error."""
+"""How often a batch that fails its checksum is fetched again before that becomes an error."""
 
 Deserializer = Callable[[bytes], Any]
-"""Makes a value of bytes; null keys and values stay None and are not handed to it."""
+"""Converts bytes to a key or value. It is not called for None."""
 
 
 class Gate(Protocol):
-    """Who decides whether records may be handed out, and is told of which partitions."""
+    """Decides whether records may be returned, and tracks the partitions that they came from."""
 
     def is_open(self) -> bool:
-        """They may be, now."""
+        """Return whether records may be returned now."""
         ...
 
     def handed_out(self, pair: TopicPartition) -> None:
-        """Records of it were handed out, or will be one by one."""
+        """Note that records of this partition were returned, or are being iterated over."""
         ...
 
     def settled(self, pair: TopicPartition, in_hand_from: int) -> None:
-        """An iteration ended; the record at this offset was the last one that was taken."""
+        """Note that an iteration ended, and that the last record taken had this offset."""
         ...
 
 
 class RecordSource:
-    """Takes batches from the fetcher, when the application asks."""
+    """Takes batches from the fetcher and decodes them when the application asks for records."""
 
     gate: Gate | None = None
-    """Of a member of a group; set once, before anything is taken."""
+    """The gate of a consumer with a consumer group. It is set once, before anything is taken."""
     as_stored = False
-    """Keys and values are handed out as bytes: whoever takes them calls `deserialize`."""
+    """Whether keys and values are returned as bytes, for a caller that calls `deserialize` itself.
+    """
 
     def __init__(
         self,
@@ -65,19 +66,19 @@ class RecordSource:
         self._of_key, self._of_value = key_deserializer, value_deserializer
         self._deserializes = key_deserializer is not None or value_deserializer is not None
         self._rest: ConsumerBatch | None = None
-        """Records of a decoded batch that were not taken yet; not deserialized."""
+        """The records of a decoded batch that were not taken yet. They are not deserialized."""
         self._iterating: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
-        """Records that are handed out one by one: as they were before they were deserialized."""
+        """The batch that is being iterated over, before deserialization, and its iterator."""
 
     def take(self, limit: int | None) -> ConsumerBatch | None:
-        """The next batch with records, or its first `limit`; None when none is there.
+        """Return the next batch of at most `limit` records, or None if none has arrived.
 
-        Raises what went wrong with a partition, RecordUndecodable, ClientDefect.
+        Raises a partition's fetch error, RecordUndecodable or ClientDefect.
         """
         return self._take(limit)[1]
 
     def iterate(self) -> Iterator[ConsumerRecord] | None:
-        """The next batch with records, one by one; ends early when something else is called."""
+        """Return an iterator over the next batch, or None. Any other read ends it early."""
         raw, batch = self._take(None)
         if raw is None or batch is None:
             return None
@@ -86,7 +87,7 @@ class RecordSource:
         return iterator
 
     def one(self) -> ConsumerRecord | None:
-        """The next record, if one is there."""
+        """Return the next record, or None if none has arrived."""
         record = self.one_more()
         if record is None:
             records = self.iterate()
@@ -96,13 +97,13 @@ class RecordSource:
         return record
 
     def one_more(self) -> ConsumerRecord | None:
-        """The next record of an iteration that is going on."""
+        """Return the next record of the current iteration, or None."""
         return None if self._iterating is None else next(self._iterating[1], None)
 
     def settle(self) -> None:
-        """End an iteration: what it has not handed out is handed out by whoever comes next.
+        """End the current iteration, and keep its remaining records for the next read.
 
-        To be called before a position is read or moved.
+        Call this before a position is read or moved.
         """
         if self._iterating is None:
             return
@@ -118,7 +119,7 @@ class RecordSource:
     # Where an iteration is.
 
     def position_of(self, pair: TopicPartition) -> int | None:
-        """Offset after the last record that was handed out; None: it is not read, or not yet."""
+        """Return the offset after the last record returned, or None if it is not being read."""
         state = self._fetcher.state_of(pair)
         if state is None:
             return None
@@ -130,8 +131,7 @@ class RecordSource:
         return state.position
 
     def iterated_at(self, pair: TopicPartition) -> int | None:
-        """Offset of the record that was taken last in an iteration over this partition that is
-        going on."""
+        """Return the offset last taken in the current iteration, if it is over this partition."""
         if self._iterating is None:
             return None
         batch, iterator = self._iterating
@@ -142,16 +142,16 @@ class RecordSource:
 
     @property
     def left_to_iterate(self) -> int:
-        """Records of an iteration that have yet to be taken."""
+        """The number of records that remain in the current iteration."""
         return 0 if self._iterating is None else length_hint(self._iterating[1])
 
     def forget(self, pair: TopicPartition) -> None:
-        """Records of it that are kept are not to be handed out."""
+        """Drop the decoded records that are kept for this partition."""
         if self._rest is not None and pair == (self._rest.topic, self._rest.partition):
             self._rest = None
 
     def _take(self, limit: int | None) -> tuple[ConsumerBatch | None, ConsumerBatch | None]:
-        """The batch as it was stored, and deserialized, as far as that went."""
+        """Return the next batch as it was stored, and as far as it could be deserialized."""
         self.settle()
         gate = self.gate
         if gate is not None and not gate.is_open():
@@ -182,12 +182,12 @@ class RecordSource:
         return None
 
     def _keep(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:
-        """The first `count` records; the others are put back."""
+        """Return the first `count` records, and put the others back."""
         self._put_back(batch._replace(records=batch.records[count:]))
         return batch._replace(records=batch.records[:count])
 
     def _put_back(self, batch: ConsumerBatch) -> None:
-        """Records that were not handed out after all, before those that are kept already."""
+        """Keep records for the next read, in front of those that are already kept."""
         pair = TopicPartition(batch.topic, batch.partition)
         if self._rest is not None:
             assert pair == (self._rest.topic, self._rest.partition)
@@ -213,7 +213,7 @@ class RecordSource:
         return records
 
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
-        """With key and value of the application's types. Raises RecordUndecodable."""
+        """Apply the deserializers to a record. Raises RecordUndecodable."""
         topic, partition, offset, timestamp_ms, key, value, headers = record
         part = "key"
         try:
@@ -228,7 +228,7 @@ class RecordSource:
         return tuple.__new__(ConsumerRecord, fields)
 
     def _deserialized(self, batch: ConsumerBatch) -> ConsumerBatch:
-        """All that can be, up to the first that fails."""
+        """Deserialize the records up to the first that fails, and put the rest back."""
         records: list[ConsumerRecord] = []
         try:
             for record in batch.records:

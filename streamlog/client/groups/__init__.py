@@ -1,36 +1,40 @@
-"""Consumer groups, as a client takes part in them.
+"""The client's side of consumer groups.
 
-A part calls only those below it:
+Each part calls only the parts below it:
 
-    calls             what the application calls
-      consumer_group    makes the parts
-        membership_stream   hears from the coordinator what the member owns
-          rebalance           carries that out, and calls the application's callbacks
+    calls             the methods that the application calls
+      consumer_group    creates the parts
+        membership_stream   receives the member's assignment from the coordinator
+          rebalance           applies it, and calls the application's callbacks
             committing          decides what is committed
-              member, progress, commits   know what is held, done, and to be sent
+              member, progress, commits   track what is owned, processed and pending
 
-What is above waits for an `asyncio.Event` of what is below: `Commits.due` when there may be something
-to send, `Progress.advanced` when the application is done with what it had in hand,
-`Placement.missing` when a partition may need its first offset.
+A lower part signals upwards through an `asyncio.Event`. `Commits.due` means that there may be
+something to send. `Progress.advanced` means that the application has finished its current records.
+`Placement.missing` means that a partition may need a start offset.
 
-| module | does |
+A record is "in hand" from when it is returned to the application until the application asks for
+more or commits it. It is "done" afterwards.
+
+| Module | Purpose |
 |---|---|
-| `calls` | what a Consumer with a group can do: subscribe, commit, ask for offsets |
-| `consumer_group` | makes the parts below, and answers those calls |
-| `options` | what the application says and is told |
-| `membership_stream` | the stream to the coordinator: joined, kept alive, joined again elsewhere |
-| `rebalance` | what is assigned, revoked and lost: callbacks in order, revocations in time |
-| `placer` | finds first offsets beside the reading |
-| `committing` | what is committed, when, and under which epoch |
-| `commits` | the queue of commits, sent one at a time (no I/O) |
-| `progress` | what was handed out, and what of that is done (no I/O) |
-| `member` | what a member holds under which epochs, and until when (no I/O) |
-| `committed_offsets` | committed offsets, asked for and stored by calls |
-| `coordinator_calls` | finds the coordinator of a group and asks it |
-| `worker` | hands records to handlers, keys side by side, and commits what is done |
-| `worker_lanes` | which record may be handled next |
-| `worker_progress` | how far a partition may be committed |
-| `worker_dead_letters` | where records go that it gives up |
+| `calls` | The methods of `Consumer` that subscribe, commit and read committed offsets. |
+| `consumer_group` | Creates the parts, and implements those methods. |
+| `options` | The application's options, and the values that are reported to it. |
+| `membership_stream` | Joins, sends heartbeats, and rejoins at a new coordinator. |
+| `rebalance` | Assigns, revokes and drops partitions, and runs the callbacks in order. |
+| `placer` | Finds start offsets in the background. |
+| `committing` | Decides what is committed, when, and under which epoch. |
+| `commits` | Queues commits, so that one is sent at a time (no I/O). |
+| `progress` | Tracks which records are in hand and which are done (no I/O). |
+| `member` | Tracks the owned partitions, their epochs and the session (no I/O). |
+| `held` | Reports slow records in heartbeats. |
+| `committed_offsets` | Fetches and stores committed offsets with unary calls. |
+| `coordinator_calls` | Finds a consumer group's coordinator and calls it. |
+| `worker` | Runs handlers concurrently, in order per key, and commits what is done. |
+| `worker_lanes` | Decides which record may be handled next. |
+| `worker_progress` | Decides how far a partition may be committed. |
+| `worker_dead_letters` | Stores the records that a worker gives up on. |
 
-Epochs and duties of a member are explained in `docs/reference/protocol.md`.
+`docs/reference/protocol.md` explains the epochs and the duties of a member.
 """

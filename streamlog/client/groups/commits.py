@@ -1,15 +1,15 @@
-"""Commits on their way: one at a time, in the order in which they were asked for.
+"""The queue of commits, which are sent one at a time in the order of their requests.
 
-With two on the way at a time, the first could fail and be sent again after the second was stored:
-the committed offset would go back. So the next one leaves when the one before is answered, and what
-nobody waits for is merged meanwhile, the newest offset of a partition first.
+With two commits in flight, the first could fail and be retried after the second was stored, and the
+committed offset would move backwards. So each commit waits for the answer to the previous one.
+Meanwhile, commits that nobody awaits are merged, and the newest offset of a partition wins.
 
-A commit may be sent again, on this stream or the next one: it names the epoch of its offsets, and
-is refused when that is over.
+A commit is safe to retry, on this stream or the next. It names the epoch of its offsets, and is
+refused once that epoch is over.
 
 Invariants:
-- At most WAITING_MAX commits wait; at the bound BufferFull is raised.
-- Everybody who asked for a commit is told how it ended, once.
+- At most WAITING_MAX commits wait. One more raises BufferFull.
+- Every requester of a commit is notified of its outcome exactly once.
 """
 
 from __future__ import annotations
@@ -37,27 +37,27 @@ from streamlog.v1 import group_service_pb2 as pb
 
 WAITING_MAX: Final = 1_000
 TOLD_MAX: Final = 10_000
-"""Callers whose offsets were merged into one commit."""
+"""The most requests that are merged into one commit."""
 
 Told = Callable[[ClientError | None], None]
 
 
 @dataclass(slots=True, eq=False)
 class Commit:
-    """Positions under one epoch, and who wants to know how it ends."""
+    """Offsets to commit under one epoch, with the callbacks that want the outcome."""
 
     epoch: int
     offsets: dict[PartitionId, OffsetAndMetadata]
     names: dict[PartitionId, TopicPartition]
     told: list[Told]
     merges: bool
-    """Nobody waits for it: newer offsets may take its place."""
+    """Whether newer offsets may be merged into this commit, because nobody awaits it."""
     sequence: int = 0
-    """As sent last."""
+    """The sequence number under which it was last sent."""
     was_sent: bool = False
 
     def message(self) -> list[pb.GroupOffset]:
-        """For the wire."""
+        """Return the offsets as protobuf messages."""
         return [
             pb.GroupOffset(
                 topic_id=topic_id, partition=number, offset=at.offset, metadata=at.metadata
@@ -66,7 +66,7 @@ class Commit:
         ]
 
     def end(self, error: ClientError | None) -> None:
-        """Tell them."""
+        """Report the outcome to all callbacks."""
         told, self.told = self.told, []
         for tell in told:
             tell(error)
@@ -74,10 +74,10 @@ class Commit:
 
 @dataclass(slots=True)
 class Commits:
-    """The queue."""
+    """The waiting commits, and the one that is in flight."""
 
     due: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when there may be something to send."""
+    """Is set when there may be something to send."""
     _waiting: deque[Commit] = field(default_factory=deque)
     _on_the_way: Commit | None = None
     _sequence: int = 0
@@ -91,7 +91,7 @@ class Commits:
         *,
         merges: bool,
     ) -> Commit:
-        """Commit these offsets; all of them, or none. Raises BufferFull."""
+        """Queue an atomic commit of these offsets. Raises BufferFull."""
         last = self._waiting[-1] if self._waiting else None
         if merges and last is not None and last.merges and last.epoch == epoch:
             if len(last.told) >= TOLD_MAX:
@@ -108,7 +108,7 @@ class Commits:
         return commit
 
     def next(self) -> Commit | None:
-        """The one to be sent now; it is on the way until it is answered."""
+        """Return the commit to send now, if any. It is in flight until it is answered."""
         if self._on_the_way is not None or not self._waiting:
             return None
         self._sequence += 1
@@ -117,7 +117,7 @@ class Commits:
         return commit
 
     def answered(self, sequence: int, error: ClientError | None) -> bool:
-        """False: it is to be sent again, after a pause."""
+        """Handle an answer. Return False if the commit must be sent again after a pause."""
         commit = self._on_the_way
         if commit is None or commit.sequence != sequence:
             return True
@@ -131,7 +131,7 @@ class Commits:
         return True
 
     def failed(self, sequence: int, error: ClientError) -> None:
-        """It was tried for long enough."""
+        """End the commit in flight with an error, because its retries are used up."""
         commit = self._on_the_way
         if commit is not None and commit.sequence == sequence:
             self._on_the_way = None
@@ -139,26 +139,26 @@ class Commits:
             self.due.set()
 
     def stream_lost(self) -> None:
-        """What was on the way is to be sent again, first."""
+        """Put the commit in flight back at the front of the queue."""
         commit, self._on_the_way = self._on_the_way, None
         if commit is not None:
             self._waiting.appendleft(commit)
 
     def abandon(self, commit: Commit) -> None:
-        """Nobody waits for it any more; if it was not sent yet, it will not be."""
+        """Drop a commit that nobody awaits any more, unless it has been sent."""
         if commit in self._waiting and not commit.was_sent:
             self._waiting.remove(commit)
             commit.end(ClientError("the commit was given up before it was sent"))
 
     def refuse_all(self, error: ClientError) -> None:
-        """None of them can succeed any more."""
+        """Fail all commits, because none of them can succeed any more."""
         for commit in self._take_all():
             told = refused(error, commit.names)
             told.indefinite |= commit.was_sent and is_denial(error)
             commit.end(told)
 
     def close(self) -> None:
-        """The consumer is closed: nobody sends them, or hears the answer."""
+        """Fail all commits, because the consumer is closed."""
         for commit in self._take_all():
             commit.end(
                 ClientClosed(
@@ -170,17 +170,17 @@ class Commits:
 
     @property
     def pairs(self) -> list[TopicPartition]:
-        """Partitions that are yet to be committed."""
+        """The partitions that have unanswered commits."""
         return [pair for commit in self._unanswered for pair in commit.names.values()]
 
     def mentions(self, partitions: Iterable[PartitionId]) -> bool:
-        """Some of these are yet to be committed."""
+        """Return whether any of these partitions has an unanswered commit."""
         asked = dict.fromkeys(partitions)
         return any(not asked.keys().isdisjoint(commit.offsets) for commit in self._unanswered)
 
     @property
     def _unanswered(self) -> list[Commit]:
-        """In their order."""
+        """The unanswered commits, oldest first."""
         sent = [] if self._on_the_way is None else [self._on_the_way]
         return [*sent, *self._waiting]
 
@@ -191,8 +191,10 @@ class Commits:
 
 
 def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> ClientError:
-    """Why a commit had no effect, with the partitions it was refused for: those that the
-    coordinator named, or all of it. A denial stays one: reading on would not help."""
+    """Return a CommitRefused with the partitions that the coordinator named, or else with all.
+
+    A denial keeps its class, because continuing to read would not help.
+    """
     if is_denial(error):
         return copy_of(error)
     by_text = {f"{topic_id}/{number}": pair for (topic_id, number), pair in names.items()}

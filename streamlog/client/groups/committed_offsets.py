@@ -1,4 +1,4 @@
-"""Committed offsets of a group, asked of its coordinator or stored there by who is no member."""
+"""Fetches a consumer group's committed offsets, and stores those of a non-member."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from streamlog.v1 import group_service_pb2 as pb
 
 
 class CommittedOffsets:
-    """FetchOffsets and CommitOffsets of one group."""
+    """Calls FetchOffsets and CommitOffsets for one consumer group."""
 
     def __init__(self, group: str, calls: CoordinatorCalls, metadata: ClusterMetadata) -> None:
         self._group, self._calls, self._metadata = group, calls, metadata
 
     async def of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Of these partitions; those without one are left out. Raises ClientError, ValueError."""
+        """Return the committed offsets that exist. Raises ClientError or ValueError."""
         return (await self._find(pairs))[0]
 
     async def starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
-        """Where the group says to begin these; those of which it says nothing are left out."""
+        """Return the consumer group's start for each partition for which it has one."""
         found, from_start = await self._find(pairs)
         return {
             **dict.fromkeys(from_start, "earliest"),
@@ -58,7 +58,7 @@ class CommittedOffsets:
         return found, from_start
 
     async def store(self, commit: Commit) -> None:
-        """Commit while the group has no members. Raises ClientError."""
+        """Commit as a non-member, which needs an empty consumer group. Raises ClientError."""
         await self._calls.call(
             self._group,
             "CommitOffsets",

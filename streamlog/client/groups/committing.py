@@ -1,10 +1,10 @@
-"""What is committed, when, and under which epoch.
+"""Decides which offsets are committed, when, and under which epoch.
 
 Invariants:
-- An automatic commit holds nothing that the application may still be working on, and nothing below
-  what is committed or on its way (see `progress`).
-- Offsets are committed under an epoch in which the member had the partition when they were taken;
-  what was taken of an earlier grant is refused here already.
+- An automatic commit covers no record that the application may still be working on. It is never
+  below an offset that is committed or in flight (see `progress`).
+- Offsets are committed under an epoch in which the member owned the partition when it read the
+  records. Offsets from an earlier grant are refused here, before they are sent.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
 
 class Committing:
-    """Commits of a consumer, be it a member or not."""
+    """Makes the commits of a consumer, whether or not it is a member."""
 
     member: Member | None = None
-    """Once the consumer has joined: its stream sends the commits."""
+    """The member, once the consumer has joined. Its stream then sends the commits."""
     is_alone = False
-    """The consumer is no member, and will be none: it sends them itself."""
+    """Whether the consumer will never join, and so sends its commits with unary calls."""
     in_callback = False
-    """A callback runs: what the application has in hand is not its business."""
+    """Whether a callback is running. Its commits leave out the records in hand."""
 
     def __init__(
         self,
@@ -63,13 +63,15 @@ class Committing:
         self._clock, self._tasks, self._automatic = clock, tasks, automatic
         self._answered = asyncio.Event()
         self._refused: dict[TopicPartition, None] = {}
-        """Of the commits that nobody waited for, since it was last looked at."""
+        """The partitions whose background commits were refused since this was last cleared."""
 
     # By the application.
 
     async def commit(self, offsets: Offsets | None) -> None:
-        """Commit and wait. Raises CommitRefused, ConnectionLost, BufferFull; ClientClosed when the
-        consumer is closed meanwhile."""
+        """Commit, and wait for the answer.
+
+        Raises CommitRefused, ConnectionLost or BufferFull, or ClientClosed if the consumer closes.
+        """
         chosen = self._chosen(offsets)
         if not chosen:
             return
@@ -101,8 +103,10 @@ class Committing:
             raise error
 
     def commit_nowait(self, offsets: Offsets | None, on_commit: OnCommit | None) -> None:
-        """Commit soon. Raises BufferFull, and CommitRefused when that is known at once and nobody
-        else is told."""
+        """Queue a commit.
+
+        Raises BufferFull, or CommitRefused if the refusal is immediate and there is no `on_commit`.
+        """
         asked: dict[TopicPartition, OffsetAndMetadata] = dict(offsets or {})
         try:
             chosen = self._chosen(offsets)
@@ -119,11 +123,11 @@ class Committing:
         self._add(chosen, told, merges=True, says=self._says(offsets))
 
     def _says(self, offsets: Offsets | None) -> bool:
-        """The commit tells what the application is done with, which one in a callback does not."""
+        """Return whether the commit states what is done. A default commit in a callback does not."""
         return offsets is not None or not self.in_callback
 
     def _chosen(self, offsets: Offsets | None) -> dict[TopicPartition, OffsetAndMetadata]:
-        """What to commit. Raises CommitRefused."""
+        """Return the offsets to commit. Raises CommitRefused."""
         if offsets is None:
             lost = self._progress.lost_in_hand
             if lost and not self.in_callback:
@@ -147,7 +151,7 @@ class Committing:
     # By itself.
 
     async def keep(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """Commit where partitions are begun, and wait for the answer, whatever it is."""
+        """Commit the start offsets of partitions, and wait for the answer, ignoring errors."""
         chosen = {
             pair: OffsetAndMetadata(offset)
             for pair, offset in offsets.items()
@@ -169,14 +173,14 @@ class Committing:
             pass  # They are read all the same, and committed with what is done next.
 
     async def now_and_then(self, interval_ms: int) -> None:
-        """Commit what is done, until cancelled."""
+        """Commit what is done at every interval, until cancelled."""
         while True:
             await asyncio.sleep(interval_ms / 1_000)
             self._refused.clear()
             self.commit_done(self.pairs)
 
     def commit_done(self, pairs: Sequence[TopicPartition]) -> None:
-        """Commit soon what is done of these."""
+        """Queue a commit of what is done in these partitions."""
         offsets = self._progress.unsent(pairs)
         if not offsets:
             return
@@ -187,8 +191,10 @@ class Committing:
             return  # Too many wait already; the next round has newer offsets.
 
     async def finish(self, pairs: Sequence[TopicPartition], until_ms: float) -> None:
-        """Commit what is done of these, if that is automatic, and return when no commit of them is
-        on its way, or it is too late."""
+        """Make a last automatic commit of these partitions, if automatic commits are on.
+
+        Then wait until none of their commits is pending, or until `until_ms`.
+        """
         left_s = max(until_ms - self._clock.monotonic_ms(), 0.0) / 1_000
         try:
             async with asyncio.timeout(left_s):
@@ -206,7 +212,7 @@ class Committing:
             pass  # The next owner gets again what was not committed.
 
     async def no_commit_of(self, pairs: Sequence[TopicPartition]) -> None:
-        """Return when none is on its way."""
+        """Wait until these partitions have no pending commit."""
         ids = [key for pair in pairs if (key := self._id_of(pair)) is not None]
         while self._commits.mentions(ids):
             self._answered.clear()
@@ -215,19 +221,19 @@ class Committing:
     # Without being a member.
 
     def stay_alone(self) -> None:
-        """The application assigns partitions, or commits, without having joined."""
+        """Become a non-member, because the application assigned or committed without joining."""
         if not self.is_alone:
             self.is_alone = True
             self._placement.recall = self._starts_of
             self._tasks.start(self._store())
 
     async def _starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
-        """Where the group says to begin, offsets included that are on their way."""
+        """Return the consumer group's starts, after waiting for pending commits."""
         await self.no_commit_of(pairs)
         return await self._committed.starts_of(pairs)
 
     async def _store(self) -> None:
-        """Send what waits, until cancelled."""
+        """Send the queued commits with unary calls, until cancelled."""
         while True:
             await self._commits.due.wait()
             self._commits.due.clear()
@@ -251,7 +257,7 @@ class Committing:
         merges: bool,
         says: bool,
     ) -> list[Commit]:
-        """One commit for each epoch: all under one, but for partitions that are being given up."""
+        """Queue one commit per epoch. Only partitions that are being revoked have an older one."""
         by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
         for pair in offsets:
             key = self._id_of(pair)
@@ -313,7 +319,7 @@ class Committing:
 
     @property
     def pairs(self) -> list[TopicPartition]:
-        """What the consumer reads."""
+        """The partitions that the consumer reads."""
         return self._placement.assignment if self.member is None else list(self.member.by_pair)
 
     def _id_of(self, pair: TopicPartition) -> PartitionId | None:

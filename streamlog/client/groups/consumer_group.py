@@ -1,10 +1,10 @@
-"""A consumer's part in a group: makes the parts of this package, and answers the Consumer's calls.
+"""Creates the parts of a consumer's group support, and implements its group methods.
 
-It is either a member (it subscribes, and the coordinator says what it reads), or it only commits
-(it is told what to read, and keeps its offsets with the group). Which of the two is decided by
-the first `subscribe`, `assign` or `commit`.
+A consumer with a `group` has one of two modes. As a member, it subscribes and the coordinator
+assigns its partitions. Otherwise the application assigns them, and the consumer only stores its
+offsets in the consumer group. The first `subscribe`, `assign` or `commit` decides the mode.
 
-Invariant: nothing is handed out, and no commit is sent, while the member is fenced.
+Invariant: while the member is fenced, no record is returned and no commit is sent.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ from streamlog.client.transport import Random
 _LOG = logging.getLogger("streamlog.client")
 
 CLOSE_TIMEOUT_MS: Final = 10_000.0
-"""For the last commits, and then for leaving the group."""
+"""The timeout for the last commits, and again for leaving the consumer group."""
 
 
 class ConsumerGroup:
-    """What a Consumer with a group has beside the others."""
+    """The extra state of a `Consumer` that has a `group`."""
 
     def __init__(
         self,
@@ -96,7 +96,7 @@ class ConsumerGroup:
         placement.on_placed, placement.on_removed = self._placed, progress.drop
 
     def start(self) -> None:
-        """Join, if there is something to subscribe to; a second call does nothing."""
+        """Join if there is a subscription, and start automatic commits. Repeats do nothing."""
         if self._is_started:
             return
         self._is_started = True
@@ -113,7 +113,7 @@ class ConsumerGroup:
         self._stream.start()
 
     def assigning(self) -> None:
-        """The application says itself what it reads. Raises WrongUse."""
+        """Prepare for a manual assignment. Raises WrongUse for a member."""
         if self.is_member:
             raise WrongUse(
                 "the group assigns what this consumer reads; to assign partitions and commit their"
@@ -124,8 +124,7 @@ class ConsumerGroup:
         self.committing.stay_alone()
 
     async def subscribe(self, subscription: Subscription) -> None:
-        """Join with it, or read other topics. Raises WrongUse, and what the coordinator refuses it
-        for."""
+        """Join, or change the subscription. Raises WrongUse or the coordinator's refusal."""
         if self.committing.is_alone:
             raise WrongUse(
                 "the consumer is no member of the group: it was assigned partitions, or committed"
@@ -140,10 +139,10 @@ class ConsumerGroup:
         await self._stream.subscribe(subscription)
 
     async def close(self, *, leave: bool, finished: bool) -> None:
-        """Give up everything, commit what is done if that is automatic, and go.
+        """Give up all partitions, make a last automatic commit, and leave.
 
-        `finished`: what the application has in hand is done. `leave` False: stay in the group until
-        the session expires, for a static member that will be back.
+        `finished` says that the records in hand are done. With `leave=False`, the member stays
+        until its session expires, which suits a static member that will return.
         """
         if finished:
             self.progress.finish()
@@ -173,8 +172,10 @@ class ConsumerGroup:
             await self._stream.leave(CLOSE_TIMEOUT_MS)
 
     def _on_defect(self, error: BaseException) -> None:
-        """A task ended: of a defect, or because the whole loop does, as after `sys.exit` in a
-        callback. What waits for it must not wait for ever."""
+        """Fail all waiters, because a task has died.
+
+        The cause is a bug, or the end of the whole event loop, as after `sys.exit` in a callback.
+        """
         self._fetcher.on_defect(error)
         if not self._is_broken and self._parting is not None:
             self._parting.reschedule(asyncio.get_running_loop().time())
@@ -184,16 +185,16 @@ class ConsumerGroup:
 
     @property
     def lease(self) -> Lease | None:
-        """To be looked at for each record; None: nobody else can be given what is read."""
+        """The session lease to check before each record, or None for a non-member."""
         return self._member.lease if self.is_member else None
 
     @property
     def is_member(self) -> bool:
-        """The coordinator says what is read."""
+        """Whether the coordinator assigns the partitions."""
         return self.committing.member is not None
 
     def listen(self, listener: Listener | None) -> None:
-        """See Listener. Raises WrongUse when what it has in hand would be committed as done."""
+        """Set the listener. Raises WrongUse if automatic commits would cover its unfinished work."""
         if listener is not None and self._options.auto_commit_ms is not None:
             raise WrongUse(
                 "a worker commits what its handlers have done; make its consumer with"
@@ -202,8 +203,10 @@ class ConsumerGroup:
         self._rebalancer.listener = listener
 
     def asked(self) -> None:
-        """Before records are taken: what was handed out is done. Raises what a callback raised, and
-        why the consumer is in no group."""
+        """Mark the records in hand as done, before more are taken.
+
+        Raises a callback's pending exception, or the error that keeps the consumer from joining.
+        """
         self.progress.asked()
         if self._rebalancer.raised:
             raise self._rebalancer.raised.pop(0)
@@ -216,13 +219,13 @@ class ConsumerGroup:
             self._placement.missing.set()
 
     async def placed(self, pair: TopicPartition) -> None:
-        """Find the first offset of a partition now, if it has none."""
+        """Find the start offset of a partition now, if it has none."""
         hold = self._member.by_pair.get(pair)
         if hold is not None and self._fetcher.state_of(pair) is None:
             await self._placement.place({pair: hold.partition[0]})
 
     def take_back(self, record: ConsumerRecord) -> None:
-        """It was taken, and may not be handed out: go on from it once that is allowed."""
+        """Rewind to a record that was taken but may not be returned."""
         pair = TopicPartition(record.topic, record.partition)
         state = self._fetcher.state_of(pair)
         if state is not None:
@@ -230,7 +233,7 @@ class ConsumerGroup:
 
     @property
     def membership(self) -> MembershipView:
-        """Raises WrongUse when the consumer only commits."""
+        """The member's view of itself. Raises WrongUse if the consumer only commits."""
         if self.committing.is_alone:
             raise WrongUse("the consumer is no member of the group: it only commits positions")
         held = self._member.holds.values()
@@ -250,5 +253,5 @@ class ConsumerGroup:
 
 
 def _draw_id(random: Random) -> str:
-    """104 random bits."""
+    """Return a member id of 104 random bits."""
     return "".join(f"{int(random.random() * 2**52):013x}" for _ in range(2))

@@ -1,7 +1,7 @@
-"""Calls that the coordinator of a group answers: found first, and again when it moved.
+"""Finds a consumer group's coordinator, calls it, and follows it when it moves.
 
-Any node says who coordinates a group; the coordinator itself says who does when it is none any
-more. What is known is kept by group, so that most calls are one.
+Any node can name the coordinator, and a former coordinator names its successor. Addresses are
+cached per consumer group, so most calls need one round trip.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ from streamlog.v1.group_service_pb2 import FindCoordinatorRequest, FindCoordinat
 
 GROUP_SERVICE: Final = "/streamlog.v1.GroupService/"
 KNOWN_MAX: Final = 1_000
-"""Groups whose coordinators are remembered."""
+"""The most coordinators that are cached."""
 _PASSING: Final = (Reason.OVERLOADED.name, Reason.QUOTA_EXCEEDED.name, Reason.SESSION_EXPIRED.name)
 
 
 class CoordinatorCalls:
-    """Routing and retries for calls about groups."""
+    """Routes and retries the calls about consumer groups."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
         self._metadata = metadata
         self._known: dict[str, str] = {}
-        """Addresses of coordinators, by group."""
+        """The address of each consumer group's coordinator."""
 
     async def find(self, group: str) -> Connection:
-        """A connection to the group's coordinator as far as known.
+        """Return a connection to the last known coordinator, asking a node if none is cached.
 
-        Raises ClientError: INVALID_GROUP_NAME, LEADER_NOT_AVAILABLE, ConnectionLost.
+        Raises ConnectionLost, or a ClientError with INVALID_GROUP_NAME or LEADER_NOT_AVAILABLE.
         """
         address = self._known.get(group)
         if address is None:
@@ -56,7 +56,7 @@ class CoordinatorCalls:
         return self._metadata.connections.to(address)
 
     def failed(self, group: str, error: ClientError) -> None:
-        """What was known of the group's coordinator did not help: take the error's hint, or ask."""
+        """Forget the cached coordinator after an error, and use the error's hint if it has one."""
         self._known.pop(group, None)
         if error.reason == Reason.NOT_LEADER.name and error.metadata.get("leader_address"):
             self._remember(group, error.metadata["leader_address"])
@@ -70,10 +70,10 @@ class CoordinatorCalls:
         *,
         idempotent: bool = True,
     ) -> ResponseT:
-        """Call a method of GroupService, e.g. "DescribeGroup", until the total timeout.
+        """Call a method of GroupService, such as "DescribeGroup", until the total timeout.
 
-        `idempotent` False: not again when the call may have taken effect. Raises ClientError: what
-        the coordinator refuses, or the last failure to reach it.
+        With `idempotent=False`, a call that may have taken effect is not retried. Raises the
+        coordinator's refusal, or the last failure to reach it.
         """
         policy = self._metadata.policy
         patience = Patience(self._metadata.environment, policy.total_timeout_ms)
@@ -100,8 +100,10 @@ class CoordinatorCalls:
 
 
 def may_help(error: ClientError) -> bool:
-    """Asking again soon may help by itself. What is retriable once somebody acted (a group that has
-    members, say) is for the caller."""
+    """Return whether a prompt retry may succeed by itself.
+
+    An error that lasts until someone acts, such as a non-empty consumer group, goes to the caller.
+    """
     if not error.retriable:
         return False
     return error.code in {UNAVAILABLE, DEADLINE_EXCEEDED} or (

@@ -1,4 +1,4 @@
-"""Tells the coordinator, in each heartbeat, which records the application is slow to finish.
+"""Reports in each heartbeat which records the application is slow to finish.
 
 Operators use this to learn which record a consumer hangs on. Only records that were in hand at two
 heartbeats in a row are reported, so a consumer that keeps up sends nothing.

@@ -1,17 +1,18 @@
-"""What a member of a group holds, and until when: no I/O, no clock, times come in.
+"""The partitions and the session of a consumer group member. It does no I/O and reads no clock.
 
-The coordinator decides and tells a member all that it owns; the member compares that with what it
-holds. Three things follow: what is new, what is to be given up (in the member's own time, until the
-rebalance timeout), and what is lost (at once, without a commit).
+The coordinator always sends a member its whole assignment, and the member compares it with what it
+holds. That gives three sets: new partitions, revoked ones (which it gives up within the rebalance
+timeout), and lost ones (which it drops at once, without a commit).
 
 Invariants:
-- A hold is under one grant epoch. The same partition under another one is another hold.
-- `Hold.epoch` is an epoch of the member under which it surely owned the partition: offsets are
-  committed under that one, never under one that the member was given after it lost the partition.
-- `Lease.until_s` is the sending time of the newest confirmed sign of life, plus the session timeout.
+- A hold has one grant epoch. The same partition under another grant epoch is another hold.
+- `Hold.epoch` is a member epoch in which the member certainly owned the partition. Offsets are
+  committed under it, and never under an epoch that the member got after losing the partition.
+- `Lease.until_s` is the sending time of the newest confirmed join or heartbeat, plus the session
+  timeout.
 
-Rejected: taking back a revocation that a later assignment does not name any more as one. The
-coordinator does not do that, and a hold that ends and begins anew can not be wrong.
+A revocation is never undone, even if a later assignment no longer lists it. The coordinator does
+not undo revocations, and ending a hold and starting a new one is always safe.
 """
 
 from __future__ import annotations
@@ -25,45 +26,45 @@ from streamlog.client.records import TopicPartition
 from streamlog.v1 import group_service_pb2 as pb
 
 PartitionId = tuple[int, int]
-"""Topic id and partition number."""
+"""A topic id and a partition number."""
 
 HEARTBEATS_OPEN_MAX: Final = 64
-"""Whose answers are waited for; older ones confirm nothing any more."""
+"""The most unanswered heartbeats that are remembered. Answers to older ones confirm nothing."""
 HEARTBEATS_PER_SESSION: Final = 6
-"""Until the coordinator says how often."""
+"""The heartbeat rate until the coordinator sets an interval."""
 SILENCE_PARTS: Final = 3
-"""A coordinator that says nothing for a third of the session is looked for elsewhere."""
+"""The member looks for a new coordinator after a third of the session without an answer."""
 JOIN_PATIENCE_MS: Final = 10_000.0
-"""With one that has yet to answer the join."""
+"""How long to wait for a coordinator's answer to a join."""
 MARGIN_PARTS: Final = 10
 MARGIN_MS_MIN: Final = 100.0
 MARGIN_MS_MAX: Final = 5_000.0
-"""Before the end of the rebalance timeout; the way to the coordinator takes time, too."""
+"""The largest safety margin before the rebalance timeout. Reaching the coordinator takes time."""
 
 
 @dataclass(slots=True, eq=False)
 class Hold:
-    """A partition that the member has."""
+    """The member's ownership of one partition, under one grant."""
 
     partition: PartitionId
     pair: TopicPartition
     grant_epoch: int
     epoch: int
     committed: int | None
-    """Where the grant says to begin; None: nothing was committed."""
+    """The committed offset that came with the grant, or None if there is none."""
     from_start: bool = False
-    """Nothing was, and it is younger than the group."""
+    """Whether nothing was committed and the partition is younger than the consumer group."""
     revoking: bool = False
     revoked_at_ms: float = 0.0
     announced: bool = False
-    """The application knows of it."""
+    """Whether the application has been notified of the partition."""
 
 
 @dataclass(slots=True)
 class Lease:
-    """Until when records may be handed out, in seconds of the event loop's clock.
+    """The time until which records may be returned, in seconds on the event loop's clock.
 
-    An object of its own because it is looked at for each record.
+    It is a separate object because it is checked for every record.
     """
 
     until_s: float = 0.0
@@ -71,23 +72,24 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What an assignment means for the member."""
+    """The difference between a new assignment and what the member held."""
 
     lost: tuple[Hold, ...] = ()
     revoking: tuple[Hold, ...] = ()
-    """Since this assignment."""
+    """The holds that this assignment newly revokes."""
     assigned: tuple[Hold, ...] = ()
     given_up: tuple[PartitionId, ...] = ()
-    """To be given up, and not held any more: to be acknowledged again."""
+    """Revoked partitions that the member no longer holds. It must acknowledge them again."""
 
 
 @dataclass(slots=True)
 class Member:
-    """One member, over all its lives and streams.
+    """The state of one member, across all its streams and member ids.
 
     Args:
-        draw_id: makes a member id that nobody else has.
-        session_timeout_ms, rebalance_timeout_ms: as asked for; 0: the protocol's defaults.
+        draw_id: A function that returns a unique member id.
+        session_timeout_ms: The requested session timeout, or 0 for the protocol's default.
+        rebalance_timeout_ms: The requested rebalance timeout, or 0 for the protocol's default.
     """
 
     draw_id: Callable[[], str]
@@ -100,15 +102,15 @@ class Member:
     by_pair: dict[TopicPartition, Hold] = field(init=False, default_factory=dict)
     lease: Lease = field(init=False, default_factory=Lease)
     joined: bool = field(init=False, default=False)
-    """On the present stream."""
+    """Whether the join on the current stream has been answered."""
     released: dict[PartitionId, None] = field(init=False, default_factory=dict)
-    """Given up, and yet to be acknowledged to the coordinator."""
+    """The partitions that were given up but not yet acknowledged to the coordinator."""
     _assigned_count: int = field(init=False, default=0)
     _join_sent_ms: float = field(init=False, default=0.0)
     _confirmed_ms: float = field(init=False, default=float("-inf"))
     _sequence: int = field(init=False, default=0)
     _open: dict[int, float] = field(init=False, default_factory=dict)
-    """When the heartbeats were sent whose answers have not come."""
+    """The sending time of each unanswered heartbeat, by sequence number."""
 
     def __post_init__(self) -> None:
         self.member_id = self.draw_id()
@@ -119,14 +121,14 @@ class Member:
     # Signs of life.
 
     def joining(self, now_ms: float) -> None:
-        """A join is sent on a new stream."""
+        """Note that a join is being sent on a new stream."""
         self.joined = False
         self._join_sent_ms = now_ms
         self._open.clear()
         self.released.clear()
 
     def beat(self, now_ms: float) -> tuple[int, int, int]:
-        """A heartbeat is sent: its sequence, epoch and count of assigned partitions."""
+        """Note a new heartbeat, and return its sequence, epoch and count of assigned partitions."""
         self._sequence += 1
         if len(self._open) >= HEARTBEATS_OPEN_MAX:
             del self._open[next(iter(self._open))]
@@ -134,7 +136,7 @@ class Member:
         return self._sequence, self.epoch, self._assigned_count
 
     def confirmed(self, sequence: int) -> None:
-        """The answer to a heartbeat came, and with it those to all before it."""
+        """Renew the lease for an answered heartbeat, which also confirms all earlier ones."""
         sent_ms = self._open.get(sequence)
         if sent_ms is None:
             return
@@ -143,11 +145,11 @@ class Member:
         self._confirm(sent_ms)
 
     def is_fenced(self, now_ms: float) -> bool:
-        """Somebody else may have been given what it holds."""
+        """Return whether the lease has ended, so that others may own the member's partitions."""
         return now_ms / 1_000 >= self.lease.until_s
 
     def is_silent(self, now_ms: float) -> bool:
-        """The coordinator has not answered on this stream for too long."""
+        """Return whether the coordinator has been silent on this stream for too long."""
         if not self.joined:
             return now_ms - self._join_sent_ms > JOIN_PATIENCE_MS
         heard_ms = max(self._confirmed_ms, self._join_sent_ms)
@@ -160,7 +162,7 @@ class Member:
     # What it holds.
 
     def told(self, message: pb.MemberAssignment, now_ms: float) -> Change:
-        """All that the member owns, by the coordinator."""
+        """Apply a whole assignment from the coordinator, and return what has changed."""
         if message.session_timeout_ms:
             self.session_timeout_ms = message.session_timeout_ms
         if message.heartbeat_interval_ms:
@@ -198,11 +200,11 @@ class Member:
         return Change(tuple(lost), tuple(revoking), tuple(assigned), tuple(given_up))
 
     def has(self, hold: Hold) -> bool:
-        """It still holds this, under the same grant."""
+        """Return whether the member still holds the partition under the same grant."""
         return self.holds.get(hold.partition) is hold
 
     def give_up(self, holds: Iterable[Hold]) -> list[PartitionId]:
-        """Hold these no more; what to acknowledge."""
+        """End these holds, and return the partitions to acknowledge."""
         given: list[PartitionId] = []
         for hold in holds:
             if self.has(hold):
@@ -211,7 +213,7 @@ class Member:
         return given
 
     def forget(self) -> Change:
-        """It is a member no more: everything is lost, and the next join is another member's."""
+        """Lose all partitions, and take a new member id for the next join."""
         lost, self.holds = tuple(self.holds.values()), {}
         self.by_pair.clear()
         self.member_id, self.epoch, self.joined = self.draw_id(), 0, False
@@ -221,13 +223,13 @@ class Member:
         return Change(lost)
 
     def revocation_ends_ms(self, hold: Hold, margins: float) -> float:
-        """So many margins before the coordinator's patience with this revocation ends."""
+        """Return the deadline of a revocation, less the given number of safety margins."""
         timeout_ms = self.rebalance_timeout_ms
         margin_ms = min(max(timeout_ms / MARGIN_PARTS, MARGIN_MS_MIN), MARGIN_MS_MAX)
         return hold.revoked_at_ms + timeout_ms - margins * margin_ms
 
     def phase(self, now_ms: float) -> Literal["joining", "stable", "revoking", "fenced"]:
-        """See MembershipView."""
+        """Return the phase for `MembershipView`."""
         if not self.epoch:
             return "joining"
         if self.is_fenced(now_ms):

@@ -1,14 +1,13 @@
-"""The Membership stream of one member: opened, kept alive, opened again at another coordinator.
+"""A member's Membership stream, which is kept alive and reopened when the coordinator moves.
 
-One task opens a stream and receives; a second one for each stream sends what is due: heartbeats,
-acknowledgements, commits. A slow application delays neither. A coordinator that says nothing for a
-third of the session is given up, so that two thirds are left to find the next one. What the
-coordinator tells is carried out by `rebalance`.
+One task opens streams and receives. A second task per stream sends heartbeats, acknowledgements and
+commits. A slow application delays neither. A coordinator that is silent for a third of the session
+is abandoned, which leaves two thirds to find the next one. `rebalance` applies the assignments.
 
 Invariants:
 - At most one stream is open.
-- Nothing but `join` is sent before the first assignment came, and no commit while the member is
-  fenced.
+- Only `join` is sent before the first assignment arrives.
+- No commit is sent while the member is fenced.
 """
 
 from __future__ import annotations
@@ -52,13 +51,13 @@ NO_MEMBER: Final = frozenset(
         Reason.STREAM_REPLACED.name,
     }
 )
-"""The coordinator has no such member, or somebody else is it: begin anew, as somebody new."""
+"""The reasons that mean the member is unknown or replaced. It then rejoins with a new id."""
 
 _LOG = logging.getLogger("streamlog.client")
 
 
 class _Call:
-    """One stream."""
+    """The state of one open stream."""
 
     def __init__(self, stream: ClientStream, connection: Connection) -> None:
         self.stream, self.connection = stream, connection
@@ -66,13 +65,15 @@ class _Call:
         self.over = False
         self.next_beat_ms = 0.0
         self.subscribing: int | None = None
-        """Sequence of the heartbeat behind a changed subscription: its answer means taken."""
+        """The sequence of the heartbeat that follows a new subscription. Its answer means
+        acceptance.
+        """
         self.said_leave = False
         self.timer: asyncio.TimerHandle | None = None
 
 
 class MembershipStream:
-    """What a member and its coordinator say to each other."""
+    """Exchanges the messages between a member and its coordinator."""
 
     def __init__(
         self,
@@ -93,7 +94,8 @@ class MembershipStream:
         self._backoff = Backoff(REJOIN_MS_FIRST, REJOIN_MS_MAX, metadata.environment.random)
         self._subscription = self._joined_with = options.subscription
         self._wanted: tuple[Subscription, asyncio.Future[None]] | None = None
-        """A subscription that the coordinator has yet to take."""
+        """A subscription that the coordinator has not accepted yet, and the future of its caller.
+        """
         self._call: _Call | None = None
         self._wake = commits.due
         self._commit_after_ms = 0.0
@@ -102,18 +104,19 @@ class MembershipStream:
         self._ended = asyncio.Event()
         self._alone_since_ms: float | None = None
         self._asked_ms = 0.0
-        """When the newest attempt began. What it was answered may have waited here for long, while
-        the process stood still."""
+        """When the newest attempt began. Its answer may be much older than it seems, if the process
+        was suspended.
+        """
         self._refused_since_ms: float | None = None
         self._was_member = False
         self._held = HeldReport()
 
     def start(self) -> None:
-        """Join, and stay."""
+        """Join the consumer group, and stay in it in the background."""
         self._tasks.start(self._run())
 
     async def subscribe(self, subscription: Subscription) -> None:
-        """Read other topics. One at a time. Raises what the coordinator refuses it for."""
+        """Change the subscription, one change at a time. Raises the coordinator's refusal."""
         if self._wanted is not None:
             await asyncio.wait([self._wanted[1]])
         taken = asyncio.get_running_loop().create_future()
@@ -124,8 +127,10 @@ class MembershipStream:
         await taken
 
     async def leave(self, timeout_ms: float) -> bool:
-        """Go for good, at the next coordinator if this one is on the move; False: none was there to
-        hear it in time."""
+        """Leave the consumer group, waiting for a new coordinator if necessary.
+
+        Return False if no coordinator received the request in time.
+        """
         if self._call is None and not self._member.epoch:
             return False
         try:
@@ -141,7 +146,7 @@ class MembershipStream:
         return True
 
     def stop(self) -> None:
-        """End the stream; the member stays in the group until its session expires."""
+        """End the stream. The member stays in the consumer group until its session expires."""
         self._leaving = True
         self._not_subscribed(closed("consumer"))
         call = self._call
@@ -166,7 +171,7 @@ class MembershipStream:
         self._joined.set()
 
     async def _live(self) -> ClientError:
-        """From a stream's beginning to its end, and why it ended."""
+        """Run one stream from its opening to its end, and return why it ended."""
         self._asked_ms = self._clock.monotonic_ms()
         try:
             call = await self._open()
@@ -184,7 +189,7 @@ class MembershipStream:
         return why
 
     async def _open(self) -> _Call:
-        """Raises ClientError."""
+        """Open a stream to the coordinator, and send the join. Raises ClientError."""
         connection = await self._calls.find(self._options.group)
         call = _Call(await connection.stream(GROUP_SERVICE + "Membership"), connection)
         self._member.joining(self._clock.monotonic_ms())
@@ -258,7 +263,7 @@ class MembershipStream:
                 taken.set_result(None)
 
     def _not_subscribed(self, error: ClientError) -> bool:
-        """The coordinator refused what was wanted; the member goes on with what it had."""
+        """Fail the pending subscription, if there is one. The member keeps its previous one."""
         if self._wanted is None:
             return False
         (_, taken), self._wanted = self._wanted, None
@@ -274,15 +279,20 @@ class MembershipStream:
             self._watch(call)
 
     def _answered_with(self, call: _Call, error: ClientError) -> None:
-        """A later join was refused; or an acknowledgement, and then an assignment follows."""
+        """Handle a refused subscription change, or a refused acknowledgement.
+
+        The second needs no action, because a new assignment follows it.
+        """
         if call.subscribing is not None and (self._waits(error) or self._not_subscribed(error)):
             call.subscribing = None
             self._wake.set()
 
     def _waits(self, error: ClientError) -> bool:
-        """The refusal is for a topic that does not exist: join once more, and wait for it. What a
-        member reads already may be deleted and made anew while it is away; what is new to it is
-        waited for if the application wants that."""
+        """Return whether to wait for a missing topic, and if so subscribe to it by pattern.
+
+        A topic that the member already read is always awaited, because it may be recreated while
+        the member is away. A new topic is awaited only with `wait_for_topics`.
+        """
         missing = error.metadata.get("topic", "").strip("'")
         wanted = None if self._wanted is None else self._wanted[0]
         subscription = wanted or self._subscription
@@ -301,7 +311,7 @@ class MembershipStream:
         return True
 
     def _after(self, error: ClientError) -> float | None:
-        """How long to wait before the next stream, milliseconds; None: there is none."""
+        """Return the pause before the next stream in milliseconds, or None to give up."""
         now_ms = self._clock.monotonic_ms()
         joined, self._member.joined = self._member.joined, False
         if error.reason in NO_MEMBER:
@@ -336,8 +346,11 @@ class MembershipStream:
         self._rebalancer.changed(change)
 
     def _rival(self, error: ClientError) -> float | None:
-        """Somebody has the instance id: a predecessor that died shortly ago is dropped within a
-        session; whoever stays longer is alive."""
+        """Retry for one session timeout while another member has the instance id.
+
+        A predecessor that has just died expires within that time. A member that outlasts it is
+        alive.
+        """
         first = self._refused_since_ms is None
         refused_ms = self._refused_for_ms()
         if first:
@@ -368,7 +381,7 @@ class MembershipStream:
         return None
 
     def _refused_for_ms(self) -> float:
-        """From the first refusal to the beginning of an attempt that is refused still."""
+        """Return the time from the first refusal to the start of the latest refused attempt."""
         if self._refused_since_ms is None:
             self._refused_since_ms = self._clock.monotonic_ms()
         return self._asked_ms - self._refused_since_ms
@@ -398,8 +411,11 @@ class MembershipStream:
                 call.timer.cancel()
 
     def _watch(self, call: _Call) -> None:
-        """Wake the sender when a heartbeat is due, and give up a coordinator that is silent, also
-        while a send waits for it. One timer a heartbeat, however many commits there are."""
+        """Wake the sender when a heartbeat is due, and cancel the stream of a silent coordinator.
+
+        This works even while a send is blocked. It needs one timer per heartbeat, however many
+        commits there are.
+        """
         if call.timer is not None:
             call.timer.cancel()
         if call.over:
@@ -419,7 +435,7 @@ class MembershipStream:
         call.timer = asyncio.get_running_loop().call_later(wait_ms / 1_000, self._watch, call)
 
     def _due(self, call: _Call, now_ms: float) -> list[pb.MemberRequest]:
-        """What is to be sent now, in this order."""
+        """Return the requests to send now, in order."""
         member, due = self._member, []
         if not member.joined:
             if now_ms >= call.next_beat_ms:  # The join has yet to be answered.

@@ -1,8 +1,8 @@
-"""Finds the first offsets of partitions that a group gave, beside the reading of the others.
+"""Finds start offsets for newly assigned partitions while the others are being read.
 
-A topic whose leaders are not to be found, or of which this client has older news than the group's
-coordinator, must not hold up the rest; so each topic is asked for by itself, until it answers or is
-taken away.
+One topic must not delay the rest, for example because its leaders are unreachable or this client's
+metadata is older than the coordinator's. So each topic is looked up separately, until that succeeds
+or its partitions are revoked.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ RETRY_MS_MAX: Final = 1_000.0
 
 
 class Placer:
-    """Gives partitions their first offsets, in the background."""
+    """Finds the start offsets of a member's partitions in the background."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class Placer:
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, metadata.environment.random)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Place partitions whenever some need it, until cancelled."""
         while True:
             await self._placement.missing.wait()
             self._placement.missing.clear()
@@ -46,7 +46,7 @@ class Placer:
                     await asyncio.sleep(self._backoff.next_ms() / 1_000)
 
     def _unplaced(self) -> dict[str, dict[TopicPartition, int]]:
-        """Topic ids of partitions, by topic."""
+        """Return the unplaced partitions with their topic ids, grouped by topic."""
         by_topic: dict[str, dict[TopicPartition, int]] = {}
         for pair in self._placement.unplaced:
             hold = self._member.by_pair.get(pair)

@@ -1,15 +1,15 @@
-"""How far the application is: what it was handed, and what of that it is done with.
+"""Tracks which records were returned to the application, and which of them it has finished.
 
-A record is done when the application asks for the next one, or commits it. So what it has in hand
-is known without any work per record: it is what the last call handed out, and, of records that are
-iterated over, the one that was taken last.
+A record is done when the application asks for the next one, or commits it. Until then it is "in
+hand". This needs no work per record: the records in hand are those that the last call returned, or
+the last one taken from an iterator.
 
 Invariants:
-- What is done is never beyond what was handed out, and what is in hand is not done.
-- An automatic commit never moves a committed offset back, except after a seek or a reset. What the
-  application committed itself stands until it goes on.
-- A partition that was lost and given anew begins afresh: nothing of before is kept, except that
-  something was taken before (`was_taken_before`), until something is taken anew.
+- The done offset is never beyond the records returned, and a record in hand is not done.
+- An automatic commit never moves a committed offset back, except after a seek or a reset. An offset
+  that the application committed itself stands until the application reads on.
+- A partition that is lost and assigned again starts afresh. Only the fact that records were taken
+  before is kept (`was_taken_before`), until records are taken again.
 """
 
 from __future__ import annotations
@@ -23,30 +23,33 @@ from streamlog.client.consume.record_source import RecordSource
 from streamlog.client.records import TopicPartition
 
 TAKEN_BEFORE_MAX: Final = 100_000
-"""Partitions that were lost, and of which records had been taken."""
+"""The most lost partitions for which `was_taken_before` is remembered."""
 NOWHERE: Final = -1
-"""Below every offset."""
+"""A value below every offset."""
 
 
 @dataclass(slots=True, eq=False)
 class _Course:
-    """A partition from where it was begun, or put by a seek or a reset, until it is put elsewhere
-    or lost. Within one, automatic commits go forward only."""
+    """A partition's progress from one start, seek or reset until the next, or until it is lost.
+
+    Within one course, automatic commits only move forward.
+    """
 
     done: int
     committed: int = NOWHERE
-    """As confirmed. NOWHERE at first: where a course begins is committed as well."""
+    """The confirmed committed offset. It starts as NOWHERE, so that the start is committed too."""
     floor: int = NOWHERE
-    """So far reach commits that may yet be stored: automatic ones wait until more is done."""
+    """The highest offset that a pending commit may still store. Automatic commits must exceed it.
+    """
     on_the_way: int = 0
     turns: int = 0
-    """How often the application was done with what it had in hand."""
+    """The number of times that the application has finished its records in hand."""
     said_at: int | None = None
-    """How far records were handed out when the application said by a commit what is done."""
+    """The position at the time when the application last stated its progress with a commit."""
 
 
 class Sent(NamedTuple):
-    """A position on its way to the coordinator, and how far the application was by then."""
+    """An offset in a pending commit, with the application's progress when it was sent."""
 
     course: _Course
     offset: int
@@ -56,17 +59,17 @@ class Sent(NamedTuple):
 
 
 class Progress:
-    """Positions of the partitions that the application reads."""
+    """Tracks the application's progress in each partition. It is the `Gate` of a `RecordSource`."""
 
     def __init__(self, source: RecordSource, is_open: Callable[[], bool]) -> None:
-        """`is_open`: records may be handed out now."""
+        """Track a source. `is_open` returns whether records may be returned now."""
         self._source = source
         self._is_open = is_open
         self._courses: dict[TopicPartition, _Course] = {}
         self._in_hand: dict[TopicPartition, None] = {}
-        """Handed out or put elsewhere since the application last asked."""
+        """The partitions that were read or moved since the application last asked for records."""
         self._moved: dict[TopicPartition, None] = {}
-        """Of these, the ones that were put elsewhere."""
+        """The partitions in hand whose position was moved."""
         self._lost_in_hand: dict[TopicPartition, None] = {}
         self._taken: dict[TopicPartition, None] = {}
         self._taken_before: dict[TopicPartition, None] = {}
@@ -76,22 +79,22 @@ class Progress:
         self._handled = 0
         self._waiting = 0
         self.advanced = asyncio.Event()
-        """Set when the application may be done with what it had in hand."""
+        """Is set when the application may have finished its records in hand."""
 
     # What RecordSource tells: it is a Gate.
 
     def is_open(self) -> bool:
-        """Records may be handed out now."""
+        """Return whether records may be returned now."""
         return self._is_open()
 
     def handed_out(self, pair: TopicPartition) -> None:
-        """Records of this partition were handed out, or are iterated over."""
+        """Note that records of this partition were returned, or are being iterated over."""
         self._in_hand[pair] = self._taken[pair] = None
         if self._taken_before:
             self._taken_before.pop(pair, None)
 
     def settled(self, pair: TopicPartition, in_hand_from: int) -> None:
-        """An iteration ended; the record at this offset was taken last."""
+        """Note that an iteration ended, and that the last record taken had this offset."""
         course = self._courses.get(pair)
         if course is not None and pair in self._in_hand and not self._was_said(pair):
             course.done = in_hand_from
@@ -99,8 +102,10 @@ class Progress:
     # What the consumer tells.
 
     def begin(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
-        """The partition is read from here; `committed`: its committed position. With records of it
-        in hand, that counts when the application asks for more."""
+        """Start a partition at an offset, given its committed offset.
+
+        If records of it are in hand, the new start takes effect when the application asks for more.
+        """
         course = self._courses.get(pair)
         if course is not None and pair in self._in_hand:
             self._moved[pair] = None
@@ -110,13 +115,13 @@ class Progress:
         self._courses[pair] = _Course(offset, offset if committed == offset else NOWHERE)
 
     def moved(self, pair: TopicPartition) -> None:
-        """The application put the position elsewhere: it counts from the next time it asks."""
+        """Note a seek. It takes effect for commits when the application next asks for records."""
         if pair in self._courses:
             self._in_hand[pair] = self._moved[pair] = None
         self._taken_before.pop(pair, None)
 
     def drop(self, pair: TopicPartition) -> None:
-        """Read no more; to be called while its position is still known."""
+        """Stop tracking a partition. Call this while its position is still known."""
         if self.is_in_hand(pair):
             self._lost_in_hand[pair] = None
         for kept in (self._courses, self._in_hand, self._moved):
@@ -128,7 +133,7 @@ class Progress:
             self._taken_before[pair] = None
 
     def asked(self) -> None:
-        """The application asks for more: it is done with what it was handed before."""
+        """Mark the records in hand as done, because the application asks for more."""
         self._asks += 1
         self._asking = asyncio.current_task()
         self._lost_in_hand.clear()
@@ -137,8 +142,11 @@ class Progress:
             self.advanced.set()
 
     def finish(self) -> None:
-        """The application ends: it is done with what it has in hand, unless that is another task's
-        that still works on it, or it said itself how far it is."""
+        """Mark the records in hand as done, because the application is closing the consumer.
+
+        Records are left out if another running task took them, or if the application has stated its
+        progress with a commit.
+        """
         asking = self._asking
         if asking is None or asking.done() or asking is asyncio.current_task():
             self._take_as_done([pair for pair in self._in_hand if not self._was_said(pair)])
@@ -156,11 +164,11 @@ class Progress:
         self._moved.clear()
 
     def waits(self, more: int) -> None:
-        """So many more callers wait for records."""
+        """Add `more`, which may be negative, to the number of callers that wait for records."""
         self._waiting += more
 
     def handled_count(self) -> int:
-        """Grows whenever the application moved on since it was last asked for, or waits."""
+        """Return a counter that has grown since the last call if the application read or waits."""
         seen = (self._asks, self._source.left_to_iterate)
         if seen != self._seen or self._waiting:
             self._seen = seen
@@ -170,7 +178,7 @@ class Progress:
     # Questions.
 
     def is_in_hand(self, pair: TopicPartition) -> bool:
-        """The application has records of it that it may be working on."""
+        """Return whether the application may be working on records of this partition."""
         return pair in self._in_hand and self.done(pair) != self.handed(pair)
 
     def unfinished(self) -> dict[TopicPartition, range]:
@@ -191,16 +199,18 @@ class Progress:
 
     @property
     def lost_in_hand(self) -> list[TopicPartition]:
-        """Lost since the application last asked, while it had records of them in hand."""
+        """The partitions that were lost with records in hand, since the application last asked."""
         return list(self._lost_in_hand)
 
     def was_taken_before(self, pair: TopicPartition) -> bool:
-        """Records of it were taken before it was lost, and none since it is back: what anybody
-        knows of its position is of before."""
+        """Return whether records were taken before the partition was lost, and none since.
+
+        Any offset that the application has for it is then from the earlier grant.
+        """
         return pair in self._taken_before
 
     def done(self, pair: TopicPartition) -> int | None:
-        """Offset after the last record that the application is done with."""
+        """Return the offset after the last record that the application has finished."""
         course = self._courses.get(pair)
         if course is None:
             return None
@@ -210,14 +220,14 @@ class Progress:
         return course.done if in_hand_from is None else in_hand_from
 
     def handed(self, pair: TopicPartition) -> int | None:
-        """Offset after the last record that was handed out."""
+        """Return the offset after the last record that was returned to the application."""
         course = self._courses.get(pair)
         if course is None:
             return None
         return self._source.position_of(pair) if pair in self._in_hand else course.done
 
     def _was_said(self, pair: TopicPartition) -> bool:
-        """The application committed how far it is, and was handed nothing since."""
+        """Return whether the application committed its progress and has read nothing since."""
         course = self._courses.get(pair)
         if course is None or course.said_at is None or pair in self._moved:
             return False
@@ -228,8 +238,11 @@ class Progress:
     def uncommitted(
         self, pairs: Iterable[TopicPartition], *, handed: bool
     ) -> dict[TopicPartition, int]:
-        """Positions that are not confirmed as committed: of all that was handed out, or of what is
-        done, where that is further than what is committed."""
+        """Return the offsets that are not confirmed as committed.
+
+        With `handed`, they cover all returned records. Otherwise they cover the done records, and
+        only where that is beyond the committed offset.
+        """
         found: dict[TopicPartition, int] = {}
         for pair in pairs:
             offset = self.handed(pair) if handed else self.done(pair)
@@ -245,12 +258,12 @@ class Progress:
         return found
 
     def unsent(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Done, and neither committed nor on the way."""
+        """Return the done offsets that are neither committed nor in a pending commit."""
         found = self.uncommitted(pairs, handed=False)
         return {pair: at for pair, at in found.items() if at > self._courses[pair].floor}
 
     def sent(self, pair: TopicPartition, offset: int, *, by_application: bool) -> Sent | None:
-        """This position is on its way; `ended` is to be told what becomes of it."""
+        """Note a pending commit of this offset. The caller must report its outcome to `ended`."""
         course = self._courses.get(pair)
         if course is None:
             return None
@@ -261,7 +274,7 @@ class Progress:
     def ended(
         self, pair: TopicPartition, sent: Sent | None, *, stored: bool, maybe: bool = False
     ) -> None:
-        """It was stored, or not; `maybe`: nobody knows."""
+        """Note the outcome of a commit. `maybe` means that the outcome is unknown."""
         if sent is None:
             return
         course, handed = sent.course, sent.handed

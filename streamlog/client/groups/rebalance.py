@@ -1,15 +1,15 @@
-"""Partitions that come and go: begun and dropped, with callbacks in order, revocations in time.
+"""Applies assignment changes: it starts and drops partitions, and runs the callbacks in order.
 
-What is lost is dropped the moment it is known, and what is revoked is handed out no more; the
-application is told afterwards, one thing after the other, in one task. A revocation waits for the
-application to be done with what it has in hand. When the coordinator's patience is nearly over it
-waits no more: what was in hand is not committed, and the next owner gets it again.
+A lost partition is dropped at once, and a revoked one stops returning records. One task then
+notifies the application, one callback at a time. A revocation waits until the application has
+finished its records in hand, but only until shortly before the rebalance timeout. Records that are
+still in hand then are not committed, and the next owner gets them again.
 
 Invariants:
-- No callback runs beside another.
-- A partition that was announced as assigned is announced as revoked or as lost before it is
-  announced again.
-- A revocation is acknowledged after every commit that concerns it was answered, or is too late.
+- No two callbacks run at the same time.
+- A partition that was announced as assigned is announced as revoked or lost before it is announced
+  again.
+- A revocation is acknowledged only after every commit of the partition was answered or timed out.
 """
 
 from __future__ import annotations
@@ -34,27 +34,29 @@ from streamlog.client.transport import Clock
 IN_HAND_MARGINS: Final = 3.0
 CALLBACK_MARGINS: Final = 2.0
 COMMIT_MARGINS: Final = 1.0
-"""Of `Member.revocation_ends_ms`: until when the application, its callback and the commit may take."""
+"""The margins for `Member.revocation_ends_ms` that give the deadlines for the records in hand, the
+callback and the commit.
+"""
 
 
 class Listener(Protocol):
-    """A part of the client that works on what the consumer hands out, beside the application.
+    """A part of the client, such as `Worker`, that processes records between the reading calls.
 
-    While there is one, a revocation does not wait for the next call that reads: the listener knows
-    better what is in hand.
+    While there is a listener, a revocation does not wait for the next read, because the listener
+    knows best which records are in hand.
     """
 
     async def revoked(self, partitions: Sequence[TopicPartition]) -> None:
-        """They are to be given up; the consumer drops them when this returns."""
+        """Finish work on these partitions. The consumer drops them when this returns."""
         ...
 
     def lost(self, partitions: Sequence[TopicPartition]) -> None:
-        """They are somebody else's already."""
+        """Abandon these partitions, which another member may already own."""
         ...
 
 
 class Rebalancer:
-    """Between what the coordinator gives and what the application reads."""
+    """Turns the coordinator's assignments into the partitions that the application reads."""
 
     def __init__(
         self,
@@ -78,14 +80,14 @@ class Rebalancer:
         self._closing = False
         self.listener: Listener | None = None
         self.failure: ClientError | None = None
-        """Why the consumer is in no group; whoever reads is told, each time."""
+        """The error that keeps the consumer out of its consumer group. Every read raises it."""
         self.raised: list[BaseException] = []
-        """By callbacks; for the next call that reads."""
+        """The exceptions of callbacks, which the next reads raise."""
         self.unreached: ClientError | None = None
-        """Why no coordinator is reached; for the next call that reads."""
+        """The error of an unreachable coordinator, which the next read raises."""
 
     def changed(self, change: Change) -> None:
-        """The member owns something else than before."""
+        """Apply a change of the member's assignment."""
         for hold in change.lost:
             self._drop(hold)
         self._lose(change.lost)
@@ -97,35 +99,36 @@ class Rebalancer:
         self._placement.fetcher.wake()
 
     def refused(self, error: ClientError) -> None:
-        """The coordinator does not take the member as it is; it is not asked again."""
+        """Report that the coordinator has finally refused the member."""
         self.failure = error
         self._interrupt()
 
     def unreachable(self, error: ClientError) -> None:
-        """No coordinator was reached for so long that the application should know; the search goes
-        on."""
+        """Report that no coordinator has been reached for a long time. The search continues."""
         self.unreached = error
         self._interrupt()
 
     def _tell(self, error: BaseException) -> None:
-        """Whoever reads next is told what a callback raised."""
+        """Queue a callback's exception for the next read."""
         self.raised.append(error)
         self._interrupt()
 
     def _interrupt(self) -> None:
-        """Whoever reads looks up."""
+        """End the current iteration or wait, so that the reader sees the new error."""
         self._source.settle()
         self._placement.fetcher.wake()
 
     def _lose(self, holds: Sequence[Hold]) -> None:
-        """The listener hears of it at once: a callback that takes its time must not let it begin
-        what is lost. The application is told in its turn."""
+        """Notify the listener of lost partitions at once, and queue the application's callback.
+
+        A slow callback must not let the listener start work on a lost partition.
+        """
         self._lost += [hold.pair for hold in holds if hold.announced]
         if self.listener is not None and holds:
             self.listener.lost(_pairs(holds))
 
     async def run(self) -> None:
-        """Until the consumer closes."""
+        """Process changes until the consumer closes."""
         self._task = asyncio.current_task()
         while not self._closing:
             self._wake.clear()
@@ -135,7 +138,7 @@ class Rebalancer:
                 await self._something()
 
     async def close(self) -> None:
-        """Give up everything: the application is told, and what it is done with is committed."""
+        """Give up all partitions, and notify the listener and the application."""
         if asyncio.current_task() is self._task:
             raise WrongUse("the consumer is closed in one of its callbacks; do it elsewhere")
         self._closing = True
@@ -155,7 +158,7 @@ class Rebalancer:
     # One thing after the other.
 
     async def _step(self) -> bool:
-        """Do one thing; False: there is nothing to do now."""
+        """Do the next pending step, and return False if there is none."""
         if self._lost:
             await self._tell_lost()
             return True
@@ -168,7 +171,7 @@ class Rebalancer:
         return bool(ready)
 
     async def _something(self) -> None:
-        """Returns when something is to be done."""
+        """Wait until a step may be pending."""
         waiting = [hold for hold in self._member.holds.values() if hold.revoking]
         until_ms = min(
             (self._member.revocation_ends_ms(hold, IN_HAND_MARGINS) for hold in waiting),
@@ -192,7 +195,7 @@ class Rebalancer:
         await self._call(self._options.on_revoked, pairs, until_ms)
 
     async def _begin(self) -> None:
-        """Announce what was assigned, and let it be read then: the callback may seek."""
+        """Announce new partitions before they are read, so that the callback can seek."""
         new, self._new = self._new, {}
         holds = [hold for hold in new.values() if self._member.has(hold) and not hold.revoking]
         for hold in holds:
@@ -207,7 +210,7 @@ class Rebalancer:
                     self._tell(error)
 
     def _ready_to_go(self) -> list[Hold]:
-        """Revoked, and not in the application's hands, or for too long."""
+        """Return the revoked holds that have no records in hand, or whose deadline has come."""
         now_ms = self._clock.monotonic_ms()
         return [
             hold
@@ -238,7 +241,7 @@ class Rebalancer:
     # Positions.
 
     def _stop(self, hold: Hold) -> None:
-        """Hand out no more of it; what was handed out is still known."""
+        """Stop returning records of a partition, but keep its progress."""
         self._source.settle()
         self._placement.hold(hold.pair)
 

@@ -1,6 +1,6 @@
-"""Where a worker puts records that it gives up, so that they do not stop their partition.
+"""Stores the records that a worker gives up on, so that they do not block their partition.
 
-Invariant: `store` returns True only when the dead letter is acknowledged.
+Invariant: `store` returns True only after the dead letter is acknowledged.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from streamlog.model.dead_letter import dead_letter_headers
 from streamlog.model.time_units import may_be_refused
 
 DELIVERY_TIMEOUT_MS: Final = 10_000
-"""Of one try; a worker that is to stop waits no longer."""
+"""The timeout of one attempt, which is also the longest that a stopping worker waits."""
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
 
@@ -27,12 +27,12 @@ _LOG = logging.getLogger("streamlog.client")
 
 
 class DeadLetters:
-    """A dead-letter topic, and the producer for it; an asynchronous context manager.
+    """Writes to a dead-letter topic. It is an asynchronous context manager.
 
     Args:
-        topic: Its name.
-        producer: The application's, which stays open; None: a new one.
-        new_producer: Makes one for the consumer's cluster.
+        topic: The name of the dead-letter topic.
+        producer: The application's producer, which is left open, or None to create one.
+        new_producer: A function that creates a producer for the consumer's cluster.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class DeadLetters:
         self._producer: Producer
 
     async def __aenter__(self) -> Self:
-        """Raises TopicUnknown: better now than with the first record that needs it."""
+        """Load the topic, so that TopicUnknown is raised now and not at the first dead letter."""
         self._producer = self._given or self._new_producer(delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
         try:
             await self._producer.writer(self.topic)
@@ -63,10 +63,10 @@ class DeadLetters:
         error: Exception,
         pause: Callable[[float], Awaitable[bool]],
     ) -> bool:
-        """Store a record as it was stored, however long that takes. `pause` waits for so many
-        milliseconds and says whether to give up: then somebody else handles the record.
+        """Store the original bytes of a record, retrying as long as necessary.
 
-        Raises what the producer does when trying again can not help.
+        `pause` waits for the given milliseconds and returns whether to give up, which leaves the
+        record to the partition's next owner. An error that a retry cannot fix is raised.
         """
         place = f"{record.topic}/{record.partition} at offset {record.offset}"
         headers = dead_letter_headers(
@@ -98,7 +98,7 @@ class DeadLetters:
             wait_ms = min(2 * wait_ms, RETRY_MS_MAX)
 
     async def _send(self, record: ConsumerRecord) -> None:
-        """Key and value are bytes already, whatever serializers the producer has."""
+        """Send the record, bypassing the producer's serializers because it is already bytes."""
         # Other clients can store a timestamp in the wrong unit, which must not stop the worker.
         stamp_ms = None if may_be_refused(record.timestamp_ms) else record.timestamp_ms
         ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()

@@ -1,11 +1,11 @@
-"""Which record a worker handles next: those of one key in order, everything else side by side.
+"""Chooses a worker's next record, in order per key and concurrently otherwise.
 
-Each key has a lane: at most one of its records is being handled, the others wait behind it. A
-record without a key waits for nobody. What may begin begins in the order in which it was added,
-so that no key starves.
+Each key has a lane, in which at most one record is being handled and the others wait. A record
+without a key waits for no other. Ready records start in the order in which they became ready, so no
+key starves.
 
-Invariant: a lane exists only while a record of its key is being handled or waits to be; there are
-no more lanes than records in here.
+Invariant: a lane exists only while one of its records is waiting or being handled, so there are
+never more lanes than records.
 """
 
 from __future__ import annotations
@@ -18,26 +18,26 @@ WorkT = TypeVar("WorkT")
 
 
 class KeyLanes(Generic[WorkT]):
-    """What waits to be handled, and which keys are busy."""
+    """The records that wait to be handled, and the keys that are busy."""
 
     def __init__(self) -> None:
         self._ready: deque[tuple[Hashable, WorkT]] = deque()
         self._waiting: dict[Hashable, deque[WorkT]] = {}
-        """Of each key that is busy or at its turn: those behind that record."""
+        """For each key with a running or ready record, the records that wait behind it."""
         self._queued = 0
 
     @property
     def queued(self) -> int:
-        """Records that wait, for a free handler or behind another one of their key."""
+        """The number of records that wait for a free handler or behind their key."""
         return self._queued
 
     @property
     def ready(self) -> int:
-        """Of these, how many may begin now."""
+        """The number of queued records that may start now."""
         return len(self._ready)
 
     def add(self, key: Hashable | None, work: WorkT) -> None:
-        """It shall be handled, after those of its key that came before; None: any time."""
+        """Queue a record behind those with its key. With the key None, it is ready at once."""
         self._queued += 1
         if key is None:
             self._ready.append((None, work))
@@ -50,15 +50,14 @@ class KeyLanes(Generic[WorkT]):
             lane.append(work)
 
     def next(self) -> tuple[Hashable | None, WorkT] | None:
-        """What is to be handled now, with its key: `release` that afterwards. None: nothing may
-        begin."""
+        """Return the next ready record with its key, or None. Call `release` when it has ended."""
         if not self._ready:
             return None
         self._queued -= 1
         return self._ready.popleft()
 
     def release(self, key: Hashable | None) -> None:
-        """The record of this key that was being handled no longer is."""
+        """Note that the running record of this key has ended, and make the next one ready."""
         if key is None:
             return
         lane = self._waiting[key]
@@ -68,7 +67,7 @@ class KeyLanes(Generic[WorkT]):
             del self._waiting[key]
 
     def drop(self, unwanted: Callable[[WorkT], bool]) -> int:
-        """Forget what waits and is unwanted; what is being handled goes on. Returns how many."""
+        """Remove the unwanted waiting records, and return their number. Running ones continue."""
         before = self._queued
         self._queued = 0
         for key, lane in self._waiting.items():

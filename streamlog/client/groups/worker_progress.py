@@ -1,13 +1,11 @@
-"""How far a worker has come with one partition: what may be committed.
+"""Tracks how far a worker may commit one partition.
 
-Handlers finish in any order. A position says "everything below is done", so only the run of
-records that are done from the first one on may be committed; one that is late holds back those
-after it, however many are done.
+Handlers finish in any order, but a committed offset says that everything below it is done. So only
+the unbroken run of finished records at the front may be committed, and one slow record holds back
+all later ones. The run is counted in records that were read, because offsets have gaps where
+control batches and deleted records were.
 
-Offsets have gaps, where control batches and deleted records were: "from the first one on" means
-the records that were handed out, not the numbers between them.
-
-Invariant: `position` never goes back, and no record below it is unfinished.
+Invariant: `position` never moves back, and no record below it is unfinished.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Taken:
-    """One record that was taken and is not yet below the position."""
+    """A record that was read and is not yet below the position."""
 
     offset: int
     is_done: bool = False
@@ -26,10 +24,10 @@ class Taken:
 
 
 class PartitionProgress:
-    """Records of one partition, from when it was given to this member until it is taken away.
+    """The progress in one partition, from its assignment until it is revoked or lost.
 
-    Holds one small object for each record at or above the position; whoever takes records bounds
-    their number by `window`.
+    It keeps one small object per record at or above the position. The caller limits their number by
+    watching `window`.
     """
 
     def __init__(self) -> None:
@@ -39,13 +37,12 @@ class PartitionProgress:
 
     @property
     def position(self) -> int | None:
-        """Everything taken below it is done; None: nothing is done yet that could be committed."""
+        """The offset below which every record is done, or None if there is nothing to commit yet."""
         return self._position
 
     @property
     def resume_at(self) -> int | None:
-        """The first record that is not done, or what follows the last one taken; None: none was
-        taken."""
+        """The offset of the first unfinished record, or the position if all are finished."""
         if self._window:
             return self._window[0].offset
         return self._position
@@ -57,7 +54,7 @@ class PartitionProgress:
 
     @property
     def window(self) -> int:
-        """Records at or above the position, done or not."""
+        """The number of records at or above the position, whether done or not."""
         return len(self._window)
 
     @property
@@ -66,7 +63,7 @@ class PartitionProgress:
         return self._next
 
     def take(self, offset: int) -> Taken:
-        """The next record; `offset` is at least `next_offset`."""
+        """Register the next record. Its offset must be at least `next_offset`."""
         assert offset >= self._next, (offset, self._next)
         taken = Taken(offset)
         self._window.append(taken)
@@ -74,7 +71,7 @@ class PartitionProgress:
         return taken
 
     def finish(self, taken: Taken) -> bool:
-        """The record is done, once. Returns whether the position moved."""
+        """Mark a record as done, exactly once. Return whether the position moved."""
         assert not taken.is_done
         taken.is_done = True
         window = self._window

@@ -1,1 +1,1 @@
-"""Administration: topics, consumer groups, nodes, and what operators are told of them."""
+"""The administration of topics, consumer groups, access and nodes, with its result types."""

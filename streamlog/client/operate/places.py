@@ -1,4 +1,4 @@
-"""Where places lie in the logs of partitions, and what moving a group there would change."""
+"""Resolves positions to offsets, and plans the reset of a consumer group to them."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from streamlog.model.places import Place, clipped
 
 Offsets = dict[tuple[str, int], int]
 Bounds = Mapping[tuple[str, int], tuple[int, int]]
-"""Where logs begin and end, exclusive."""
+"""The start and the exclusive end of each partition."""
 
 
 async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
-    """Where the logs begin and end now. Raises ClientError, ValueError."""
+    """Return the current bounds of partitions. Raises ClientError or ValueError."""
     starts = await admin.list_offsets(pairs, "earliest")
     ends = await admin.list_offsets(pairs, "latest")
     return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
@@ -27,7 +27,10 @@ async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
 async def offsets_at(
     admin: Admin, consumer: Callable[[], Consumer], place: Place, bounds: Bounds
 ) -> Offsets:
-    """The place in each log; an offset may lie outside of it. Raises ClientError."""
+    """Resolve a position in each partition. An explicit offset may be outside the bounds.
+
+    Raises ClientError.
+    """
     match place.kind:
         case "start":
             return {pair: start for pair, (start, _) in bounds.items()}
@@ -47,7 +50,7 @@ async def offsets_at(
 
 
 def outside(wanted: Offsets, bounds: Bounds) -> list[str]:
-    """Names the offsets that are not in their logs."""
+    """Describe each offset that is outside its partition."""
     return [
         f"{wanted[topic, partition]} of {topic}/{partition} (it has {start} to {end})"
         for (topic, partition), (start, end) in bounds.items()
@@ -58,7 +61,7 @@ def outside(wanted: Offsets, bounds: Bounds) -> list[str]:
 def planned(
     known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
 ) -> list[dict[str, Any]]:
-    """A row a partition: where the group stands, and where it shall, within the log."""
+    """Return a row per partition, with the committed offset and the new one within the bounds."""
     committed = committed_offsets(known)
     owners = {(each.topic, each.partition): each.member_id or None for each in known}
     rows = []
@@ -80,7 +83,7 @@ def planned(
 
 
 def committed_offsets(known: Iterable[GroupPartitionLag]) -> Offsets:
-    """Of the partitions that have one."""
+    """Return the committed offsets of the partitions that have one."""
     return {
         (each.topic, each.partition): each.committed.offset
         for each in known

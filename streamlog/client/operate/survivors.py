@@ -1,9 +1,8 @@
-"""Which replicas of a partition are left when its majority is lost, and whether one of them is better
-than the one that shall go on: for whoever forces a recovery.
+"""Compares the surviving replicas of a partition before a forced recovery.
 
-The best has the highest last term, among those the highest end: Raft's order of logs. It has every
-committed entry that any of them has. The end alone deceives: a former leader may have a long tail
-of an old term that was never committed.
+The best replica has the highest last term, and among those the highest end offset. This is Raft's
+order of logs, so that replica has every committed entry that any survivor has. The end offset alone
+would mislead, because a former leader may have a long uncommitted tail from an old term.
 """
 
 from __future__ import annotations
@@ -22,19 +21,19 @@ ANSWER_TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A replica that is left, with a log that the group could go on with."""
+    """A surviving replica whose log the Raft group could continue with."""
 
     node_id: int
     address: str
     end_term: int
-    """Term of its last entry; 0: the node's version does not tell it."""
+    """The term of its last entry, or 0 if the node's version does not report it."""
     end_offset: int
     objection: str = ""
-    """Why its node would not go on with it: a majority seems alive, there or to it."""
+    """Why its node would refuse the recovery, which is that a majority seems to be alive."""
 
     @property
     def position(self) -> tuple[int, int]:
-        """The higher, the better."""
+        """The sort key of the log. A higher one is better."""
         return self.end_term, self.end_offset
 
     def __str__(self) -> str:
@@ -43,21 +42,21 @@ class Survivor:
 
 @dataclass(frozen=True, slots=True)
 class Survivors:
-    """What the nodes answered."""
+    """The nodes' answers about their replicas."""
 
     chosen: Survivor
     others: tuple[Survivor, ...] = ()
     unfit: tuple[tuple[int, str], ...] = ()
-    """Nodes of members whose log can not be gone on with, and why."""
+    """The nodes of members whose log cannot be used, each with the reason."""
     silent: tuple[int, ...] = ()
-    """Nodes that did not answer: they may have anything."""
+    """The nodes that did not answer, and so may have any log."""
 
     def ranked(self) -> list[Survivor]:
-        """Best first, of equals the chosen one."""
+        """Return the survivors, best first. The chosen one wins a tie."""
         return sorted((self.chosen, *self.others), key=lambda each: each.position, reverse=True)
 
     def objection_of(self, other: Survivor) -> str:
-        """What stands against leaving it behind; empty: nothing."""
+        """Return the reason against discarding another survivor, or "" if there is none."""
         if other.objection:
             return f"its node objects: {other.objection}"
         if not other.end_term and other.end_offset:
@@ -67,8 +66,10 @@ class Survivors:
         return ""
 
     def objections(self, passed_over: Collection[int] = ()) -> list[tuple[Survivor, str]]:
-        """What stands against going on with the chosen one: replicas that are better, or can not be
-        said to be worse, and why; best first, without those on nodes in `passed_over`."""
+        """Return the survivors that are not known to be worse than the chosen one, with reasons.
+
+        The best comes first. Nodes in `passed_over` are left out.
+        """
         return [
             (each, objection)
             for each in self.ranked()
@@ -79,12 +80,12 @@ class Survivors:
 async def find_survivors(
     planned: Recovery, address: str, ask: Callable[[str], Awaitable[Recovery]]
 ) -> Survivors:
-    """Ask every other node that the chosen one knows.
+    """Ask every other node that the chosen node knows about its replica.
 
     Args:
-        planned: of the chosen node.
-        address: of the chosen node, host:port.
-        ask: a node by its address what it would go on with. Raises ClientError.
+        planned: The result of a dry run on the chosen node.
+        address: The address of the chosen node, as "host:port".
+        ask: A function that makes a dry run at an address. It raises ClientError.
     """
     chosen = Survivor(planned.survivor.node_id, address, planned.end_term, planned.end_offset)
     others: list[Survivor] = []
@@ -106,7 +107,7 @@ async def find_survivors(
 async def _answer(
     planned: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
 ) -> Survivor | str | None:
-    """Its replica, why that is none to go on with, or None: it did not answer."""
+    """Return a node's replica, or the reason why it is unusable, or None without an answer."""
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             recovery = await ask(node.address)

@@ -1,4 +1,4 @@
-"""Makes the frozen values that operators get of the messages that nodes send."""
+"""Converts the nodes' protobuf messages to the immutable values that `Admin` returns."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ViewT = TypeVar("ViewT")
 
 
 def view(kind: type[ViewT], message: Message, **others: Any) -> ViewT:
-    """A dataclass of the message's fields with the same names, and of `others`, which are given."""
+    """Build a dataclass from `others`, and from the message's fields with matching names."""
     dataclass: Any = kind
     for field in fields(dataclass):
         if field.name not in others:

@@ -1,1 +1,1 @@
-"""The producer: records into batches, batches to their leaders."""
+"""The producer, which collects records into batches and sends them to their leaders."""

@@ -1,17 +1,19 @@
-"""Open batches and the memory that unacknowledged records take.
+"""Manages open batches, and limits the memory of unacknowledged records.
 
-Memory is taken from `buffer_bytes` in steps while a batch grows and given back when it is
-resolved, so that a record costs one comparison and the bound still holds. Steps begin small and
-double, so that thousands of partitions can have an open batch each.
+A batch reserves memory from `buffer_bytes` in steps as it grows, and returns it when it is
+resolved. A record therefore costs only one comparison, and the limit still holds. The steps start
+small and double, so that thousands of partitions can each have an open batch.
 
-A batch costs the nodes about as much as a thousand records. So one that has lingered, or whose
-memory is wanted, is not sealed but overdue: it goes on filling until the sender can send it.
+A batch costs the nodes about as much as a thousand records. So a batch whose linger time has ended,
+or whose memory is needed, is not sealed at once. It becomes overdue, and keeps filling until the
+sender can send it.
 
-Invariant: the sum of `reserved_bytes` over all unresolved batches, and of what was taken with
-`take`, is `reserved_bytes` here. It exceeds `buffer_bytes` only by what batches reserve ahead for
-records that moved into them.
-Invariant: records that share a batch fit in it uncompressed, as the topic's limit was when memory
-was reserved: one is not refused for its neighbours' size.
+Invariant: `reserved_bytes` is the sum of `reserved_bytes` over all unresolved batches, plus the
+memory from `take`. It exceeds `buffer_bytes` only by what batches reserve ahead for records that
+were moved into them.
+
+Invariant: the records of a batch fit into it uncompressed, by the topic's limit at the time of the
+reservation. No record is refused because of the size of its neighbours.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from streamlog.model.errors import RESOURCE_EXHAUSTED
 from streamlog.model.time_units import check_timestamp
 
 STEP_BYTES_MIN: Final = 1024
-"""Also about what the objects of a batch take, however few records it has."""
+"""The first reservation. It is also about the size of a batch's own objects."""
 STEP_BYTES_MAX: Final = 16 * 1024
 
 
@@ -50,21 +52,23 @@ class Accumulator:
         self.buffer_bytes = buffer_bytes
         self.reserved_bytes = 0
         self.since_ms: float | None = None
-        """While records move into batches that were taken before: since when they waited."""
+        """While already accepted records are being moved into batches, the time of their
+        acceptance.
+        """
         self.clock = clock
         self._linger_ms = linger_ms
         self._on_sealed = on_sealed
         self._on_overdue = on_overdue
         self._lingering: OrderedDict[PartitionQueue, None] = OrderedDict()
-        """Partitions with an open batch that lingers, oldest first."""
+        """The partitions whose open batch is within its linger time, oldest first."""
         self._unresolved: dict[Batch, None] = {}
         self._linger: asyncio.Handle | None = None
         self._room: asyncio.Future[None] | None = None
         self._wanted_bytes = STEP_BYTES_MAX
-        """What the next reservation needs; more after a large record did not fit."""
+        """The size of the next reservation. It is larger after a large record did not fit."""
 
     def open(self, queue: PartitionQueue, timestamp_ms: int | None) -> Batch:
-        """Begin a batch whose first record has the timestamp (now, when None).
+        """Open a batch whose first record has this timestamp, or the current time for None.
 
         Raises BufferFull.
         """
@@ -85,10 +89,10 @@ class Accumulator:
         return batch
 
     def extend(self, batch: Batch, size_bytes: int) -> bool:
-        """Let the batch grow to the size; False when it is full. Raises BufferFull.
+        """Let a batch grow to this size, or return False if it is full. Raises BufferFull.
 
-        A batch without records takes any record: one that is larger than a full batch goes
-        alone, and if it does not fit even compressed, it is refused alone.
+        An empty batch accepts any record. A record that is larger than a full batch is therefore
+        sent alone, and if it is too large even when compressed, it fails alone.
         """
         full_bytes = self._full_bytes(batch.queue)
         needed_bytes = step_bytes = size_bytes - batch.reserved_bytes
@@ -102,7 +106,7 @@ class Accumulator:
         return True
 
     def seal(self, queue: PartitionQueue) -> None:
-        """No more records for the open batch; it waits to be sent."""
+        """Close a partition's open batch to further records, and queue it for sending."""
         batch = queue.open_batch
         queue.open_batch = None
         queue.overdue = False
@@ -116,7 +120,7 @@ class Accumulator:
         self._on_sealed(queue)
 
     def adopt(self, batch: Batch, size_bytes: int) -> None:
-        """Account for a batch that was made elsewhere, sealed. Raises BufferFull."""
+        """Reserve memory for a complete batch built elsewhere, and queue it. Raises BufferFull."""
         self._reserve(batch, size_bytes)
         self._unresolved[batch] = None
         self.seal(batch.queue)  # records sent before it stay before it
@@ -130,28 +134,28 @@ class Accumulator:
                 self.seal(batch.queue)
 
     def unresolved(self) -> list[Batch]:
-        """Batches that are not acknowledged or given up, oldest first."""
+        """Return the batches that are neither acknowledged nor failed, oldest first."""
         return list(self._unresolved)
 
     def release(self, batch: Batch) -> None:
-        """The batch is resolved: give its memory back."""
+        """Return the memory of a resolved batch."""
         if self._unresolved.pop(batch, batch) is None:
             self.give(batch.reserved_bytes)
 
     def take(self, size_bytes: int) -> None:
-        """Memory for what is in no batch yet. Raises BufferFull."""
+        """Reserve memory for a record that is not in a batch yet. Raises BufferFull."""
         self._check_room(size_bytes, size_bytes)
         self.reserved_bytes += size_bytes
 
     def give(self, size_bytes: int) -> None:
-        """Give memory back."""
+        """Return reserved memory, and wake the callers of `room` if there is enough."""
         self.reserved_bytes -= size_bytes
         if self._room is not None and self.has_room():
             self._room.set_result(None)
             self._room = None
 
     def has_room(self) -> bool:
-        """Whether another batch may be opened."""
+        """Return whether another batch may be opened."""
         return self.reserved_bytes + self._wanted_bytes <= self.buffer_bytes
 
     async def room(self) -> None:
@@ -168,7 +172,7 @@ class Accumulator:
             self._linger = None
 
     def _full_bytes(self, queue: PartitionQueue) -> int:
-        """Content of a batch that takes no more records."""
+        """Return the content size at which a batch of this partition is full."""
         return min(self.batch_bytes, queue.content_bytes_max)
 
     def _reserve(self, batch: Batch, step_bytes: int) -> None:
@@ -179,7 +183,10 @@ class Accumulator:
         batch.reserved_bytes += step_bytes
 
     def _check_room(self, step_bytes: int, wanted_bytes: int) -> None:
-        """`wanted_bytes`: what the next try will take, after all that is open was sent."""
+        """Raise BufferFull if `step_bytes` do not fit.
+
+        `wanted_bytes` is what the next attempt will need, after all open batches have been sent.
+        """
         if self.reserved_bytes + step_bytes > self.buffer_bytes and self.since_ms is None:
             if wanted_bytes > self.buffer_bytes:
                 message = f"a record of {wanted_bytes} bytes; buffer_bytes is {self.buffer_bytes}"
@@ -203,7 +210,7 @@ class Accumulator:
             self._linger = loop.call_later(delay_ms / 1000, self._on_linger)
 
     def _on_linger(self) -> None:
-        """End the wait of what lingered long enough, or will have within a millisecond."""
+        """End the linger time of the batches that are due now or within a millisecond."""
         self._linger = None
         due_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
         while self._lingering:

@@ -1,8 +1,8 @@
-"""From encoded records to the bytes that are sent.
+"""Turns encoded records into the bytes that are sent.
 
-Two steps, because they happen at different times: the payload (compression) can be made as
-soon as a batch is full, on another thread if the compressor likes; the frame around it needs
-the producer's identity and sequence, which are known only when it is sent.
+There are two steps, because they happen at different times. The payload can be compressed as soon
+as the batch is full, optionally in another thread. The header needs the producer id and the
+sequence number, which are known only when the batch is sent.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ _ENTRY_TAG: Final = b"\x0a"
 def add_record(
     batch: Batch, record: RecordParts, headers: Sequence[tuple[str, bytes | None]]
 ) -> None:
-    """Put a record into a batch that is made as a whole; `headers` come before its own.
+    """Add a record to a batch for `append_batch`, with `headers` before its own.
 
-    Raises TypeError, ValueError.
+    Raises TypeError or ValueError.
     """
     index = batch.count
     stamp_ms = batch.default_timestamp_ms
@@ -68,20 +68,20 @@ def add_record(
 
 @runtime_checkable
 class Compressor(Protocol):
-    """Turns a serialized RecordSet into a zstd frame, at once or on another thread."""
+    """Compresses a serialized RecordSet into a zstd frame, directly or in another thread."""
 
     @property
     def offloads(self) -> bool:
-        """Whether to begin as soon as a batch is full, not when it is sent."""
+        """Whether to start as soon as a batch is full, instead of when it is sent."""
         ...
 
     def compress(self, content: bytes) -> bytes | Awaitable[bytes]:
-        """The compressed bytes, or something to await for them."""
+        """Return the compressed bytes, or an awaitable for them."""
         ...
 
 
 class ZstdCompressor:
-    """Compresses at once, on the event loop: 0.6-0.8 GB/s at level 1."""
+    """Compresses directly on the event loop, at 0.6 to 0.8 GB/s on level 1."""
 
     offloads: Final = False
 
@@ -92,21 +92,18 @@ class ZstdCompressor:
         self._context = zstandard.ZstdCompressor(level=level, write_content_size=True)
 
     def compress(self, content: bytes) -> bytes:
-        """A zstd frame with its content size in the header."""
+        """Return a zstd frame that has the content size in its header."""
         return self._context.compress(content)
 
 
 class BatchBuilder:
-    """Makes payloads; one of a producer.
-
-    What a compressor fails on is sent as it is.
-    """
+    """Builds a producer's payloads. If the compressor fails, the payload is sent uncompressed."""
 
     def __init__(self, compressor: Compressor | None) -> None:
         self._compressor = compressor
 
     def prepare(self, batch: Batch) -> Awaitable[bytes] | None:
-        """Make the payload, or return what to await with `finish`."""
+        """Build the payload, or return an awaitable that the caller must pass to `finish`."""
         content = bytes(batch.content)
         batch.content.clear()
         batch.content_bytes = len(content)
@@ -125,7 +122,7 @@ class BatchBuilder:
         return compressed
 
     async def finish(self, batch: Batch, compressing: Awaitable[bytes]) -> None:
-        """Await the compressor."""
+        """Await the compressor, and set the payload."""
         content = batch.payload
         assert content is not None
         assert self._compressor is not None
@@ -140,7 +137,7 @@ class BatchBuilder:
         self._choose(batch, content, compressed)
 
     def _choose(self, batch: Batch, content: bytes, compressed: bytes) -> None:
-        """The smaller of the two payloads."""
+        """Use the compressed payload only if it is smaller."""
         smaller = len(compressed) < len(content)
         batch.payload = compressed if smaller else content
         batch.codec = CODEC_ZSTD if smaller else CODEC_NONE
@@ -148,7 +145,7 @@ class BatchBuilder:
 
 
 def frame_header(batch: Batch, routing_epoch: int) -> bytes:
-    """The RecordBatch with the fields that a producer fills in, up to the bytes of the payload."""
+    """Serialize the producer's fields of a RecordBatch, up to where the payload's bytes begin."""
     payload = batch.payload
     assert payload is not None
     queue = batch.queue
@@ -172,7 +169,7 @@ def frame_header(batch: Batch, routing_epoch: int) -> bytes:
 
 
 def entry_parts(batch: Batch, request_id: int) -> tuple[bytes, bytes]:
-    """A ProduceEntry inside a ProduceRequest: what stands before the payload, and the payload."""
+    """Serialize a ProduceEntry of a request, as the bytes before the payload and the payload."""
     header, payload = batch.frame_header, batch.payload
     assert header is not None
     assert payload is not None

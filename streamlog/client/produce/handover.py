@@ -1,9 +1,10 @@
-"""Records on their way from any thread to a producer, which lives in the thread of a loop.
+"""Passes records from any thread to a producer that runs in an event loop's thread.
 
-Handing one over costs a list append; one task takes what has come, in order, and waits while the
-producer's buffer is full.
+Handing a record over costs one append to a queue. One task passes the records on in order, and
+waits while the producer's buffer is full.
 
-Invariant: each record is in the producer, or told refused, once; at most HANDOVER_RECORDS_MAX wait.
+Invariant: each record either reaches the producer or is reported as failed, exactly once. At most
+HANDOVER_RECORDS_MAX records wait.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ from streamlog.client.produce.producer import Producer
 from streamlog.model.errors import RESOURCE_EXHAUSTED
 
 HANDOVER_RECORDS_MAX: Final = 10_000
-"""Records that the loop's thread has not taken yet; beyond it the caller waits."""
+"""The most records that wait for the event loop's thread. Beyond this, the caller blocks."""
 
 Handed = tuple[Callable[[], None], Delivery | None]
-"""What gives the record to the producer, and who is told how it ended."""
+"""A function that gives a record to the producer, and the record's delivery callback."""
 
 
 class Handover:
-    """Between `send_nowait` of the blocking producer and its counterpart's."""
+    """Connects `send_nowait` of the blocking producer to that of the asyncio producer."""
 
     def __init__(
         self,
@@ -43,21 +44,21 @@ class Handover:
         call_soon: Callable[[Callable[[], None]], None],
         max_block_ms: float | None,
     ) -> None:
-        """`call_soon`: in the loop's thread."""
+        """Wrap a producer. `call_soon` schedules a function in its event loop's thread."""
         self._producer, self._call_soon = producer, call_soon
         self._max_block_s = None if max_block_ms is None else max_block_ms / 1_000
         self._waiting: deque[Handed] = deque()
         self._taken: deque[Handed] = deque()
-        """On their way into the producer; touched in the loop's thread only."""
+        """The records that are being passed to the producer. Only the loop's thread uses this."""
         self._lost = 0
-        """Records that were refused here without a callback, since it was last told."""
+        """The number of records without a callback that failed here since the last report."""
         self._first_error: ClientError | None = None
         self._room = threading.Condition()
         self._runs = False
         self._task: asyncio.Task[None] | None = None
 
     def put(self, send: Callable[[], None], on_delivery: Delivery | None) -> None:
-        """From any other thread than the loop's. Raises BufferFull after `max_block_ms`."""
+        """Queue a record from any thread but the loop's. Raises BufferFull after `max_block_ms`."""
         with self._room:
             if len(self._waiting) >= HANDOVER_RECORDS_MAX and not self._room.wait_for(
                 lambda: len(self._waiting) < HANDOVER_RECORDS_MAX, self._max_block_s
@@ -78,12 +79,12 @@ class Handover:
     # In the loop's thread.
 
     async def flush(self) -> None:
-        """Until all that was handed over before is acknowledged. Raises RecordsLost."""
+        """Wait until all earlier records are acknowledged. Raises RecordsLost."""
         await self._passed()
         await self._account(self._producer.flush())
 
     async def close(self, timeout_ms: float | None = None) -> None:
-        """Give the producer what is left, and close it. Raises RecordsLost."""
+        """Pass the remaining records to the producer, and close it. Raises RecordsLost."""
         now_s = asyncio.get_running_loop().time
         until_s = None if timeout_ms is None else now_s() + timeout_ms / 1_000
         try:
@@ -95,14 +96,14 @@ class Handover:
         await self._account(self._producer.close(left_ms))
 
     async def _passed(self) -> None:
-        """Until the producer has what is here now."""
+        """Wait until the producer has all records that are queued now."""
         passed = asyncio.Event()
         with self._room:
             self._append(passed.set, _nobody)
         await passed.wait()
 
     async def _give_up(self) -> None:
-        """Nobody waits any longer for what the producer has no room for."""
+        """Fail the records for which the producer has had no room."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -156,4 +157,4 @@ class Handover:
 
 
 def _nobody(place: RecordMetadata | None, error: ClientError | None) -> None:
-    """Whoever waits there has given up."""
+    """Ignore the failure of a marker whose waiter has already given up."""

@@ -1,10 +1,10 @@
-"""The Produce stream to one leader: requests out, results in.
+"""The Produce stream to one leader, which sends batches and receives their results.
 
-One task sends, one receives. A message carries the next batches of every partition that has
-some, so that a busy producer pays for few messages; a quiet one sends at once.
+One task sends and another receives. A message carries the next batches of every ready partition, so
+a busy producer needs few messages, and a quiet one sends at once.
 
-Invariant: a request that was handed to the transport ends exactly once, with its result or with
-the loss of its stream; after a loss nobody knows what the leader did with it.
+Invariant: a request that was given to the transport ends exactly once, with its result or with the
+loss of its stream. After a loss, it is unknown whether the leader stored it.
 """
 
 from __future__ import annotations
@@ -25,45 +25,46 @@ from streamlog.client.transport import ClientStream, Clock, TransportError
 from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse, ProduceResult
 
 UNANSWERED_BATCHES_MAX: Final = 64
-"""At one leader. More would only queue there; here they go on filling while they wait."""
+"""The most batches in flight per leader. More would only queue there, while here they keep filling.
+"""
 MESSAGE_BYTES_WANTED: Final = 1024 * 1024
-"""A message is closed at this size, so that results of its first batches do not wait for all."""
+"""The target size of a message. It keeps the first batches from waiting for many later ones."""
 ENTRY_OVERHEAD_BYTES: Final = 64
 _REPORT_THROTTLING: Final = ProduceRequest(report_throttling=True).SerializeToString()
 
 
 class StreamOwner(Protocol):
-    """What a leader stream asks of the sender."""
+    """The interface through which a `LeaderStream` gets batches and reports their outcomes."""
 
     def next_batch(
         self, queue: PartitionQueue, stream: LeaderStream, limits: NodeLimits
     ) -> Batch | None:
-        """The next batch of the partition, in flight and framed; None when it has none now."""
+        """Put the partition's next batch in flight and return it, or None if it has none now."""
         ...
 
     def on_result(self, batch: Batch, result: ProduceResult) -> None:
-        """A result came."""
+        """Handle the result of a batch."""
         ...
 
     def on_throttled(self, address: str, throttled_ms: int) -> None:
-        """The leader at this address has held the producer back for a quota."""
+        """Note that the leader at this address has delayed the producer because of a quota."""
         ...
 
     def on_lost(self, batches: Sequence[Batch], error: ClientError) -> None:
-        """The stream ended before the results came."""
+        """Handle batches whose stream ended before their results arrived."""
         ...
 
     def on_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
-        """No stream could be opened; nothing was sent."""
+        """Handle partitions for which no stream could be opened. Nothing was sent."""
         ...
 
     def on_defect(self, error: BaseException) -> None:
-        """A task of the stream ended in a way that nobody foresaw."""
+        """Handle an unexpected exception in a task of the stream."""
         ...
 
 
 class _OpenStream:
-    """One call and the requests whose results it owes."""
+    """One Produce call, with its unanswered requests."""
 
     def __init__(self, call: ClientStream, limits: NodeLimits) -> None:
         self.call = call
@@ -76,7 +77,7 @@ class _OpenStream:
 
     @property
     def has_room(self) -> bool:
-        """One more batch may be sent."""
+        """Whether another batch may be sent."""
         return (
             len(self.unanswered) < UNANSWERED_BATCHES_MAX
             and self.unanswered_bytes < self.limits.produce_inflight_bytes_max
@@ -84,7 +85,7 @@ class _OpenStream:
 
 
 class LeaderStream:
-    """The producer's way to one leader."""
+    """Sends batches to one leader, and opens a call whenever one is needed."""
 
     def __init__(self, connection: Connection, owner: StreamOwner, clock: Clock) -> None:
         self.address = connection.address
@@ -98,32 +99,34 @@ class LeaderStream:
         self._tasks.start(self._send_loop())
 
     def submit(self, queue: PartitionQueue) -> None:
-        """The partition has batches for this leader."""
+        """Note that a partition has batches for this leader."""
         self._ready[queue] = None
         self._wake.set()
 
     @property
     def has_backlog(self) -> bool:
-        """One more batch would have to wait for the answers to others."""
+        """Whether another batch would have to wait for earlier results."""
         unanswered = 0 if self._open is None else len(self._open.unanswered)
         return unanswered + len(self._ready) >= UNANSWERED_BATCHES_MAX
 
     def take_unsent(self) -> list[PartitionQueue]:
-        """Take back the partitions that wait for a stream to this leader; none when it is open."""
+        """Remove and return the waiting partitions, unless the stream is open."""
         if self._open is not None:
             return []
         queues, self._ready = list(self._ready), OrderedDict()
         return queues
 
     def stalled_since_ms(self) -> float | None:
-        """Since when the oldest unanswered request is the oldest: under a quota it has waited behind
-        others before. None when there is none."""
+        """Return since when the oldest unanswered request has been the oldest, or None.
+
+        Time spent behind other requests does not count, because a quota can make it long.
+        """
         if self._open is None or not self._open.unanswered:
             return None
         return max(self._open.advanced_ms, next(iter(self._open.unanswered.values())).sent_ms)
 
     def break_off(self, error: ClientError) -> None:
-        """Give the open call up: its leader does not answer."""
+        """Cancel the open call, because the leader does not answer."""
         if self._open is not None:
             stream = self._open
             stream.call.cancel()
@@ -169,8 +172,10 @@ class LeaderStream:
         return stream
 
     def _collect(self, stream: _OpenStream) -> list[bytes]:
-        """The next ProduceRequest, in two when its last batch makes it too large for the node;
-        partitions take turns batch by batch."""
+        """Build the next ProduceRequest, taking one batch from each partition in turn.
+
+        The result has two messages if the last batch would make one too large for the node.
+        """
         messages: list[bytes] = []
         parts: list[bytes] = []
         size_bytes = 0

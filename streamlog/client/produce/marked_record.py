@@ -1,7 +1,7 @@
-"""Records with an id or an expiry take a way of their own into batches, so others pay nothing for it.
+"""Adds records with an id or an expiry to batches, on a separate path that others do not pay for.
 
-Invariant: all records of a batch have ids, or none. A batch with ids is sealed with its first record, which
-keeps the others out, and goes on filling until it is sent.
+Invariant: either all records of a batch have ids, or none has. A batch with ids is sealed after its
+first record, which keeps other records out, but it accepts more records with ids until it is sent.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ from streamlog.v1.record_pb2 import Record
 
 
 class MarkedRecord:
-    """Checked and copied; arguments as at `Producer.send_nowait`. Raises TypeError, ValueError."""
+    """A validated copy of a record that has an id or an expiry.
+
+    The arguments are those of `Producer.send_nowait`. Raises TypeError or ValueError.
+    """
 
     def __init__(
         self,
@@ -64,7 +67,7 @@ class MarkedRecord:
         self.size_bytes = len(self._encoded(0, 0))
 
     def add_to(self, queue: PartitionQueue, accumulator: Accumulator) -> None:
-        """Behind all that the partition has. Raises BufferFull."""
+        """Add the record after all earlier records of the partition. Raises BufferFull."""
         stamp_ms = accumulator.clock.wall_ms() if self._timestamp_ms is None else self._timestamp_ms
         batch = queue.open_batch
         if self.record_id:
@@ -78,7 +81,7 @@ class MarkedRecord:
                 accumulator.seal(queue)
 
     def _join(self, batch: Batch, stamp_ms: int, accumulator: Accumulator) -> bool:
-        """False when the batch is full, which an empty one never is."""
+        """Add the record to a batch, or return False if it is full. An empty batch is never full."""
         if batch.count == (IDS_PER_BATCH_MAX if self.record_id else RECORDS_MAX):
             return False
         encoded = self._encoded(batch.count, stamp_ms - batch.first_timestamp_ms)

@@ -1,28 +1,31 @@
-"""The batches of one partition on the producer's side: their order, sequences and retries.
+"""The order, sequence numbers and retries of one partition's batches in the producer.
 
-No I/O and no clock here: the sender asks what may be sent and tells what became of it.
+This module does no I/O and reads no clock. The sender asks what it may send, and reports the
+outcomes.
 
-A batch is open (records are added), then waiting, then in flight, then resolved. Batches are
-sent in order; up to `max_in_flight` at a time. When one of them fails, nothing more is sent
-until all are answered ("recovering"); then those that are left go back to the front of the
-line, in order, and are sent again.
+A batch is first open (records are added), then waiting, then in flight, and finally resolved.
+Batches are sent in order, up to `max_in_flight` at a time. After a failure, the partition is
+"recovering": nothing more is sent until all batches in flight are answered. The unresolved ones
+then return to the front of the queue, in order, and are sent again.
 
-Sequences make a retry safe: a leader stores a batch only when its sequence follows the last
-stored one, and answers one it has stored before as a duplicate.
+Sequence numbers make retries safe. A leader stores a batch only if its sequence follows the last
+stored one, and it answers a batch that it already has as a duplicate. A batch that has a sequence
+number is "bound".
 
-Invariant: a batch that may have been stored (`indefinite`) keeps its sequence and its bytes
-until it is resolved. A batch that was certainly not stored loses its sequence on recovery, so
-that one given up leaves no gap behind it.
-Invariant: bound batches stand before unbound ones in `waiting`, and `next_sequence` follows the
-last bound one.
+Invariant: a batch that may have been stored (`indefinite`) keeps its sequence and its bytes until
+it is resolved. A batch that was certainly not stored loses its sequence on recovery, so that it
+leaves no gap if it fails.
 
-When a batch that may have been stored is given up, and was in fact not stored, the leader
-answers the next with OUT_OF_ORDER_SEQUENCE. The partition then continues under a new producer
-id: what certainly was not stored is sent again, what may have been is reported as lost with
-`indefinite` set, because sending it under another id could store it twice.
+Invariant: bound batches come before unbound ones in `waiting`, and `next_sequence` follows the last
+bound one.
 
-Of a batch with ids the leader may store any part, so no sequence can follow it. It has an epoch of its
-own, and is in flight alone.
+If the producer gives up on an indefinite batch that was in fact not stored, the leader answers the
+next one with OUT_OF_ORDER_SEQUENCE. The partition then continues under a new producer id. Batches
+that were certainly not stored are sent again. Indefinite ones are reported as lost, because sending
+them under another id could store them twice.
+
+The leader may store any subset of a batch with record ids, so no sequence can follow such a batch.
+It gets its own epoch, and is in flight alone.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ from streamlog.model.errors import FAILED_PRECONDITION, Reason
 SEQUENCE_MODULUS: Final = 2**31
 UNBOUND: Final = -1
 IDENTITY_RESETS_MAX: Final = 3
-"""A batch that is out of order even as the first of a new producer id fails."""
+"""The most new producer ids under which a batch is retried before it fails."""
 
 
 class RecordMetadata(NamedTuple):
@@ -62,21 +65,21 @@ class RecordMetadata(NamedTuple):
 
 
 class ProducerIdentity(NamedTuple):
-    """Producer id and epoch."""
+    """The id and the epoch under which a leader tracks a producer's sequence numbers."""
 
     producer_id: int
     producer_epoch: int
 
 
 Delivery = Callable[[RecordMetadata | None, ClientError | None], None]
-"""Called once with either what was stored or why it was not."""
+"""A callback that is called once, with either a record's metadata or its error."""
 
 
 @dataclass(slots=True, eq=False)
 class Batch:
-    """Records of one partition that are stored together or not at all.
+    """Records of one partition that are stored atomically.
 
-    The compiled codec adds records, too, and knows the attributes for that by name.
+    The compiled codec also adds records, and accesses the attributes by name.
     """
 
     queue: PartitionQueue
@@ -84,26 +87,26 @@ class Batch:
     first_timestamp_ms: int
     max_timestamp_ms: int = field(init=False)
     default_timestamp_ms: int = field(init=False)
-    """Of records that bring none of their own; `default_tail` is its field."""
+    """The timestamp of records that have none. `default_tail` is its encoded field."""
     default_tail: bytes = b""
     content: bytearray = field(default_factory=bytearray)
-    """The serialized RecordSet of `count` records, until the payload is made of it."""
+    """The serialized RecordSet of `count` records. It is cleared when the payload is built."""
     count: int = 0
     content_bytes: int = 0
-    """The size that it had then."""
+    """The size of `content` when the payload was built."""
     reserved_bytes: int = 0
     deliveries: list[tuple[int, int, Delivery]] | None = None
     all_told: bool = False
-    """The deliveries speak for every record, not only for their own."""
+    """Whether the `deliveries` report for all records, and not only for their own."""
     waiters: list[Callable[[], None]] | None = None
     expected_end_offset: int | None = None
     payload: bytes | None = None
     codec: int = 0
     flags: int = 0
-    """HAS_EXPIRY, DEDUPLICATE."""
+    """The batch flags HAS_EXPIRY and DEDUPLICATE."""
     preparing: bool = False
     frame_header: bytes | None = None
-    """What stands before the payload in the serialized RecordBatch."""
+    """The part of the serialized RecordBatch that precedes the payload."""
     base_sequence: int = UNBOUND
     attempts: int = 0
     identity_resets: int = 0
@@ -120,13 +123,13 @@ class Batch:
 
     @property
     def has_ids(self) -> bool:
-        """Each of its records has one."""
+        """Whether the records have ids for deduplication."""
         return bool(self.flags & DEDUPLICATE)
 
 
 @dataclass(slots=True, eq=False)
 class PartitionQueue:
-    """One partition's batches and what is known about sending them."""
+    """One partition's batches, and the state of sending them."""
 
     topic: str
     topic_id: int
@@ -135,28 +138,28 @@ class PartitionQueue:
     max_in_flight: int
     backoff: Backoff
     content_bytes_max: int = BATCH_CONTENT_BYTES_MAX
-    """Uncompressed bytes that surely fit in one batch of the topic."""
+    """The uncompressed size that certainly fits into one batch of the topic."""
     identity: ProducerIdentity | None = None
     next_sequence: int = 0
     after_ids: bool = False
-    """The batch that was sent last has ids."""
+    """Whether the last batch sent had record ids."""
     open_batch: Batch | None = None
     overdue: bool = False
-    """The open batch lingers no longer, but could not be sent yet: it goes on filling."""
+    """Whether the open batch's linger time has ended. It keeps filling until it can be sent."""
     waiting: deque[Batch] = field(default_factory=deque)
     in_flight: deque[Batch] = field(default_factory=deque)
     outstanding: int = 0
     recovering: bool = False
     blocked: bool = False
-    """A backoff is under way."""
+    """Whether the partition is waiting out a backoff."""
     successor: PartitionQueue | None = None
-    """Of the topic that was made anew under the same name: what waits here goes there."""
+    """The queue of a recreated topic with the same name. It takes over the waiting batches."""
     unknown_since_ms: float | None = None
     """When a leader first said that it does not know the topic."""
 
     @property
     def may_send(self) -> bool:
-        """Whether the next waiting batch may be sent now, given its identity."""
+        """Whether the next waiting batch may be sent now, provided there is a producer id."""
         return (
             bool(self.waiting)
             and not self.recovering
@@ -167,11 +170,11 @@ class PartitionQueue:
 
     @property
     def may_seal(self) -> bool:
-        """The open batch is overdue, and no other batch of the partition is in its way."""
+        """Whether the open batch is overdue and no other batch of the partition is in its way."""
         return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
     def take_next(self, now_ms: float) -> Batch:
-        """Move the next batch into flight, binding its sequence."""
+        """Put the next batch in flight, and give it a sequence number if it has none."""
         batch = self.waiting.popleft()
         if self.idempotent and batch.base_sequence == UNBOUND:
             if self.identity is not None and (batch.has_ids or self.after_ids):
@@ -191,7 +194,7 @@ class PartitionQueue:
         return batch
 
     def on_stored(self, batch: Batch) -> bool:
-        """An answer said that it is stored. True when every answer is in and `recover` is due."""
+        """Note that a batch was stored. Return whether `recover` is now due."""
         self._answered(batch)
         self.in_flight.remove(batch)
         self.backoff.reset()
@@ -199,9 +202,9 @@ class PartitionQueue:
         return self._recovery_due()
 
     def on_failed(self, batch: Batch, error: ClientError) -> bool:
-        """An answer was an error, or no answer will come (then `error.indefinite`).
+        """Note that a batch failed or its answer was lost. Return whether `recover` is now due.
 
-        The caller has resolved the batch if it gives it up. True when `recover` is due.
+        If the caller gives up on the batch, it must have resolved it.
         """
         self._answered(batch)
         batch.last_error = error
@@ -217,9 +220,9 @@ class PartitionQueue:
         return self.recovering and self.outstanding == 0
 
     def recover(self) -> list[tuple[Batch, ClientError]]:
-        """Put what is left back in line; returns the batches to give up, with the reason.
+        """Requeue the unresolved batches, and return those that must fail, with their errors.
 
-        All in-flight batches are answered. Those already resolved are forgotten here.
+        All batches in flight must have been answered. Resolved ones are dropped here.
         """
         order = list(self.in_flight)
         self.in_flight.clear()
@@ -231,10 +234,10 @@ class PartitionQueue:
         return lost
 
     def inherit(self, old: PartitionQueue) -> list[Batch]:
-        """Take what waits for the topic that this one replaced, in front of what waits here.
+        """Move the waiting batches of a deleted topic's queue to the front of this one.
 
-        Returns what can not come along: what the old topic may have stored, and what was to be
-        stored at a certain end of its log.
+        Return the batches that cannot move: those that the old topic may have stored, and
+        conditional appends.
         """
         moved: list[Batch] = []
         left: list[Batch] = []
@@ -251,7 +254,7 @@ class PartitionQueue:
         return left
 
     def _unbind_certain(self, order: list[Batch]) -> None:
-        """Take the sequences back from batches behind the last that may have been stored."""
+        """Remove the sequence numbers of all batches after the last one that may be stored."""
         if self.waiting and self.waiting[0].base_sequence != UNBOUND:
             return  # one that may have been stored stands behind them
         keep = 0
@@ -265,7 +268,7 @@ class PartitionQueue:
                 batch.frame_header = None
 
     def _continue_under_new_identity(self, order: list[Batch]) -> list[tuple[Batch, ClientError]]:
-        """If the first unresolved batch met a gap, begin a new identity for this partition."""
+        """Drop the producer id if the first unresolved batch hit a sequence gap or was fenced."""
         head = next((batch for batch in order if not batch.resolved), None)
         if head is None or not self._is_identity_broken(head.last_error):
             return []

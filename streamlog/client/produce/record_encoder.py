@@ -1,11 +1,11 @@
-"""One record as protobuf bytes, at a tenth of a microsecond.
+"""Encodes one record as protobuf bytes, without the generated classes.
 
-A producer encodes each record as it is sent, so that a batch is a serialized RecordSet at any
-time, and so that its size is known exactly. Going through
-generated classes costs two to four times as much (measured: 0.25-0.55 against 0.15 us).
+The producer encodes each record when it is sent. A batch is thus always a serialized RecordSet
+whose exact size is known. This takes about 0.15 µs, while the generated classes take 0.25 to 0.55
+µs.
 
-The encoding is `streamlog.v1.Record` inside field 1 of `RecordSet`, fields in order, zeros left
-out; a property test compares it with the generated classes.
+The encoding is `streamlog.v1.Record` inside field 1 of `RecordSet`, with fields in order and zeros
+omitted. A property test compares it with the generated classes.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from streamlog.model.record_set import HEADERS_MAX
 from streamlog.model.varint import varint
 
 RECORDS_MAX: Final = 16_384
-"""Records in one batch."""
+"""The most records in one batch."""
 HEADER_NAME_BYTES_MAX: Final = 255
 BATCH_CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Largest uncompressed payload."""
+"""The largest uncompressed payload."""
 TIMESTAMP_BITS: Final = 62
 TIMESTAMP_MS_MAX: Final = 2**TIMESTAMP_BITS - 1
 TIMESTAMP_MS_MIN: Final = -TIMESTAMP_MS_MAX
@@ -35,33 +35,35 @@ Headers = Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None]
 _LOW: Final = tuple(varint(value) for value in range(128))
 _LOW_OF_TWO: Final = tuple(bytes([value | 0x80]) for value in range(128))
 VARINTS: Final = _LOW + tuple(low + high for high in _LOW[1:] for low in _LOW_OF_TWO)
-"""Encodings of the numbers below RECORDS_MAX: lengths of most records, and every offset delta. Put
-together of one and two bytes: every import pays for it, and 16,384 calls take six times as long."""
+"""The encodings of the numbers below RECORDS_MAX, which cover most lengths and all offset deltas.
+
+The table is assembled from single bytes because every import pays for it, and 16,384 calls of
+`varint` take six times as long.
+"""
 
 OFFSET_FIELDS: Final = (b"", *(b"\x20" + delta for delta in VARINTS[1:]))
-"""Field offset_delta by its value."""
+"""The encoded field `offset_delta`, by its value."""
 
 BYTES_LIKE: Final = bytes | bytearray | memoryview
 _HEADERS_WANTED: Final = "give pairs of a name (str) and a value (bytes or None)"
 
 
 def length_prefix(length: int) -> bytes:
-    """A varint of any size."""
+    """Return the varint of a number, from the table if possible."""
     return VARINTS[length] if length < RECORDS_MAX else varint(length)
 
 
 def check_timestamp(timestamp: int | datetime) -> int:
-    """The timestamp in milliseconds.
+    """Validate a timestamp, and return it in milliseconds. Raises TypeError or ValueError.
 
-    Raises ValueError when it is out of its range, TypeError when it is no whole number and no
-    datetime. To be asked before a record joins a batch: a node refuses a batch as a whole, and the
-    records of others with it.
+    Call this before the record joins a batch. A node refuses a batch as a whole, including the
+    records of other callers.
     """
     return any_milliseconds("timestamp_ms", timestamp, bits=TIMESTAMP_BITS)
 
 
 def timestamp_field(delta_ms: int) -> bytes:
-    """Field timestamp_delta_ms; nothing for zero."""
+    """Encode the field `timestamp_delta_ms`, which is omitted for zero."""
     if delta_ms == 0:
         return b""
     zigzag = delta_ms << 1 if delta_ms > 0 else (-delta_ms << 1) - 1
@@ -69,7 +71,7 @@ def timestamp_field(delta_ms: int) -> bytes:
 
 
 def header_pairs(headers: Headers) -> list[tuple[str, bytes | None]]:
-    """In a list of the client's own. Raises TypeError when they are no collection."""
+    """Copy headers into a list of pairs. Raises TypeError if they are not a collection."""
     if isinstance(headers, Mapping):
         return list(headers.items())
     if isinstance(headers, str | BYTES_LIKE) or not isinstance(headers, Iterable):
@@ -78,15 +80,15 @@ def header_pairs(headers: Headers) -> list[tuple[str, bytes | None]]:
 
 
 def reusable(headers: Headers | None) -> Headers | None:
-    """For a record that may be encoded again, after a wait for room: an iterator would be empty."""
+    """Turn an iterator of headers into a list, so that the record can be encoded again."""
     return list(headers) if headers is not None and isinstance(headers, Iterator) else headers
 
 
 def headers_fields(headers: Headers) -> bytes:
-    """Field headers, repeated.
+    """Encode the repeated field `headers`.
 
-    Raises ValueError when a bound is exceeded, TypeError when they are not pairs of a str and bytes
-    or None.
+    Raises ValueError if a limit is exceeded, or TypeError unless each header is a pair of a str and
+    bytes or None.
     """
     parts: list[bytes] = []
     for header in header_pairs(headers):
@@ -117,19 +119,20 @@ def headers_fields(headers: Headers) -> bytes:
 
 
 def exact(value: bytes | bytearray | memoryview) -> bytes:
-    """What is like bytes, as bytes: the length of a view is not always that of its bytes. Raises
-    TypeError."""
+    """Convert a bytes-like object to bytes. Raises TypeError.
+
+    The `len` of a memoryview is not always its size in bytes.
+    """
     return b"%b" % value  # type: ignore[str-format]  # mypy knows bytes only
 
 
 def encode_record(
     key: bytes | None, value: bytes | None, tail: bytes, offset_field: bytes
 ) -> bytes:
-    """A record with its length and tag, as it stands in a RecordSet.
+    """Encode a record with its tag and length, as it appears in a RecordSet.
 
-    `offset_field` is an element of OFFSET_FIELDS. `tail` holds the fields after offset_delta
-    (the timestamp); headers, which come before it, are prepended by the caller to
-    `offset_field`.
+    `offset_field` is an element of OFFSET_FIELDS, to which the caller prepends any headers. `tail`
+    holds the fields after `offset_delta`, such as the timestamp.
     """
     key_part = value_part = b""
     if key is not None:
@@ -147,7 +150,7 @@ def encode_record(
 
 
 def wrong_type(key: object, value: object) -> TypeError:
-    """What to raise when key or value could not be encoded: the one that is not bytes, by name."""
+    """Return the error for a key or value that is not bytes, naming which one it is."""
     part, what = ("value", value) if value is not None else ("key", key)
     if isinstance(value, BYTES_LIKE):
         part, what = "key", key

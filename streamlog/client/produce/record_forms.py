@@ -1,4 +1,4 @@
-"""What `send_many` and `append_batch` take as a record: a value, or a tuple that begins with a key."""
+"""The forms of a record in `send_many` and `append_batch`: a value, or a tuple with a key."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _FORMS = "(key, value), (key, value, timestamp_ms) or (key, value, timestamp_ms,
 
 
 class RecordParts(NamedTuple):
-    """As `TopicWriter.send_nowait` takes them."""
+    """The parts of a record, as `TopicWriter.send_nowait` takes them."""
 
     value: Any
     key: Any = None
@@ -22,7 +22,10 @@ class RecordParts(NamedTuple):
 
 
 def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
-    """`lists`: a list is a record, too, not a value for a serializer. Raises TypeError."""
+    """Split a record into its parts. Raises TypeError.
+
+    With `lists`, a list counts as a tuple, and not as a value for a serializer.
+    """
     if not isinstance(record, tuple | list if lists else tuple):
         return RecordParts(record)
     if not 2 <= len(record) <= 4:
@@ -32,7 +35,7 @@ def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
 
 
 def name_record(error: Exception, where: str) -> Exception:
-    """The error of one record of many, saying which it is and what became of the others."""
+    """Add to an error which record caused it, and what happened to the others."""
     if type(error) in (TypeError, ValueError):
         return type(error)(f"{where}: {error}")
     error.add_note(where)

@@ -1,8 +1,8 @@
-"""Brings sealed batches to their leaders: routing, identity, retries, timeouts.
+"""Sends sealed batches to their leaders, with routing, producer ids, retries and timeouts.
 
-The rules of order and of sequences are in `partition_queue`, the streams in `leader_stream`;
-here is everything that connects them to what is known of the cluster. Runs as three tasks and
-one task pair a leader, all owned by this object and awaited by `close`.
+`partition_queue` has the rules for order and sequence numbers, and `leader_stream` has the streams.
+This module connects them to the cluster's metadata. It runs three tasks, plus two per leader, and
+`close` awaits all of them.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ from streamlog.model.errors import DEADLINE_EXCEEDED, NOT_FOUND, UNAVAILABLE, Re
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse, ProduceResult
 
 CORRUPT_ATTEMPTS_MAX: Final = 3
-"""Bytes damaged on the way are sent again; damaged thrice, they are damaged here."""
+"""The most attempts for a batch that arrives corrupt. After that, the damage must be local."""
 UNKNOWN_TOPIC_WAIT_MS: Final = 5_000
-"""A leader that was just elected may hear of the topic a little later."""
+"""How long to retry an unknown topic. A new leader may learn of the topic a little late."""
 HOUSEKEEPING_MS_MAX: Final = 500
 
 _BUSY_REASONS: Final = frozenset(
@@ -57,7 +57,7 @@ _BUSY_REASONS: Final = frozenset(
         Reason.QUOTA_EXCEEDED.name,
     }
 )
-"""The leader is the right one; metadata would tell nothing new."""
+"""The reasons that come from the correct leader, so that refreshing metadata would not help."""
 _SEQUENCE_REASONS: Final = frozenset(
     {Reason.OUT_OF_ORDER_SEQUENCE.name, Reason.PRODUCER_FENCED.name}
 )
@@ -66,7 +66,7 @@ _UNKNOWN_REASONS: Final = frozenset({Reason.UNKNOWN_TOPIC.name, Reason.UNKNOWN_P
 
 @dataclass(frozen=True, slots=True)
 class SendPolicy:
-    """Milliseconds."""
+    """The producer's timeouts, and whether it is idempotent."""
 
     delivery_timeout_ms: float
     request_timeout_ms: float
@@ -75,17 +75,17 @@ class SendPolicy:
 
 @dataclass(slots=True)
 class Losses:
-    """Records that failed without a callback of their own, since the last report."""
+    """Counts the records without a callback that have failed since the last report."""
 
     records: int = 0
     first_error: ClientError | None = None
 
 
 class Sender:
-    """Sends what the accumulator seals."""
+    """Sends the batches that the accumulator seals. It is the `StreamOwner` of all leader streams."""
 
     accumulator: Accumulator
-    """Set once, right after both were made."""
+    """The accumulator. It is set once, right after both objects are created."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class Sender:
     ) -> None:
         self.losses = Losses()
         self.sent_bytes = 0
-        """Bytes of batches handed to streams, those that were sent again included."""
+        """The size of all batches given to streams, including retries."""
         self._metadata = metadata
         self._builder = builder
         self._clock = metadata.environment.clock
@@ -115,7 +115,7 @@ class Sender:
         self._closed = False
 
     def start(self) -> None:
-        """Begin; the running loop owns nothing, this object owns its tasks."""
+        """Start the background tasks."""
         self._metadata.on_change(self._on_metadata)
         for coroutine in (
             self._metadata.keep_fresh(),
@@ -125,7 +125,7 @@ class Sender:
             self._tasks.start(coroutine)
 
     async def close(self) -> None:
-        """Stop; what is unresolved fails as closed."""
+        """Stop sending, and fail the unresolved batches with ClientClosed."""
         self._closed = True
         await self._tasks.close()
         for stream in self._streams.values():
@@ -135,7 +135,7 @@ class Sender:
         self._fail_all(closed("producer"))
 
     def on_defect(self, error: BaseException) -> None:
-        """A task died: whoever waits is told, and nothing more is sent."""
+        """Fail all batches and stop sending, because a task has died."""
         if not self._closed:
             self._closed = True
             broken = defect("producer", error)
@@ -151,13 +151,13 @@ class Sender:
     # From the accumulator --------------------------------------------------------------------
 
     def on_sealed(self, queue: PartitionQueue) -> None:
-        """A batch waits."""
+        """Start to send a newly sealed batch."""
         if self._offload and not self._closed and not queue.waiting[-1].has_ids:
             self._prepare(queue.waiting[-1])
         self.pump(queue)
 
     def pump(self, queue: PartitionQueue) -> None:
-        """Hand the partition to its leader's stream, if it has something that may be sent."""
+        """Submit a partition to its leader's stream, if it has a batch that may be sent."""
         if queue.may_seal:
             self._send_overdue(queue)
             return
@@ -185,7 +185,7 @@ class Sender:
         stream.submit(queue)
 
     def _send_overdue(self, queue: PartitionQueue) -> None:
-        """Seal the open batch now, or when its turn comes at a leader that has enough to do."""
+        """Seal the open batch now, or leave it open until its turn if the leader has a backlog."""
         address = self._metadata.leader_address(queue.topic_id, queue.partition)
         stream = self._streams.get(address or "")
         if stream is not None and stream.has_backlog:
@@ -202,7 +202,7 @@ class Sender:
     def next_batch(
         self, queue: PartitionQueue, stream: LeaderStream, limits: NodeLimits
     ) -> Batch | None:
-        """The next batch of the partition for this leader, framed and in flight."""
+        """Put the partition's next batch for this leader in flight, and return it with a header."""
         if self._metadata.leader_address(queue.topic_id, queue.partition) != stream.address:
             self.pump(queue)
             return None
@@ -243,7 +243,7 @@ class Sender:
         return None
 
     def on_result(self, batch: Batch, result: ProduceResult) -> None:
-        """A leader answered."""
+        """Resolve or retry a batch according to its leader's answer."""
         queue = batch.queue
         if not result.HasField("error"):
             self._resolve(batch, result.base_offset, result.append_time_ms, result.offsets)
@@ -265,7 +265,7 @@ class Sender:
             self.pump(queue)
 
     def on_throttled(self, address: str, throttled_ms: int) -> None:
-        """Give every batch for this leader as much more time as a quota has taken from it."""
+        """Extend the timeout of every batch for this leader by the time that a quota has taken."""
         now_ms = self._clock.monotonic_ms()
         for batch in self.accumulator.unresolved():
             queue = batch.queue
@@ -274,13 +274,13 @@ class Sender:
                 batch.throttled_ms = min(age_ms, batch.throttled_ms + throttled_ms)
 
     def on_lost(self, batches: Sequence[Batch], error: ClientError) -> None:
-        """A stream ended; nobody knows what became of these."""
+        """Retry batches whose stream ended without a result."""
         due = [batch.queue for batch in batches if batch.queue.on_failed(batch, error)]
         for queue in due:
             self._recover(queue)
 
     def on_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
-        """The leader could not be reached; nothing was sent."""
+        """Back off from an unreachable leader, or fail the waiting batches after a denial."""
         for queue in queues:
             self._seal_overdue(queue)
             if is_denial(error):
@@ -328,13 +328,13 @@ class Sender:
             self._block(queue, failure)
 
     def _is_redirected(self, queue: PartitionQueue, error: ClientError) -> bool:
-        """The error named another leader than the one that was known."""
+        """Record the leader that the error names, and return whether it is a new one."""
         return error.reason == Reason.NOT_LEADER.name and self._metadata.note_not_leader(
             queue.topic_id, queue.partition, error
         )
 
     def _block(self, queue: PartitionQueue, error: ClientError) -> None:
-        """Send nothing of the partition for a while, or until another leader is known."""
+        """Pause a partition for its backoff, or until another leader is known."""
         if queue.blocked or self._closed:
             return
         queue.blocked = True
@@ -354,7 +354,7 @@ class Sender:
         self.pump(queue)
 
     def _on_metadata(self) -> None:
-        """New metadata: move partitions whose leader is another now."""
+        """Reroute the partitions whose leader has changed."""
         for queue in [*self._blocked, *self._leaderless]:
             if denial := self._metadata.denial(queue.topic):
                 self._fail_waiting(queue, denial)
@@ -387,8 +387,11 @@ class Sender:
             self._fail_waiting(queue, error)
 
     def abandon(self, queue: PartitionQueue) -> None:
-        """The topic was deleted, and another has its name: what was certainly not stored goes
-        there, in order, when what is on its way has its answers."""
+        """Move a deleted topic's batches to the recreated topic of the same name.
+
+        Only batches that were certainly not stored move, in order, once those in flight are
+        answered.
+        """
         self.accumulator.seal(queue)
         if queue.successor is None:
             self._fail_waiting(queue, _replaced(queue))
@@ -427,7 +430,7 @@ class Sender:
     # Tasks -----------------------------------------------------------------------------------
 
     async def _identity_loop(self) -> None:
-        """Fetch producer ids when partitions want one."""
+        """Fetch a producer id whenever a partition needs one."""
         while True:
             await self._identity_wanted.wait()
             self._identity_wanted.clear()
@@ -452,7 +455,7 @@ class Sender:
                 self.pump(queue)
 
     async def _housekeeping_loop(self) -> None:
-        """Expire batches and break off streams that do not answer."""
+        """Expire overdue batches, and cancel streams that do not answer."""
         shortest_ms = min(self._policy.delivery_timeout_ms, self._policy.request_timeout_ms)
         period_ms = max(5.0, min(HOUSEKEEPING_MS_MAX, shortest_ms / 10))
         while True:
@@ -498,7 +501,7 @@ class Sender:
     # Ends ------------------------------------------------------------------------------------
 
     def lose(self, records: int, error: ClientError) -> None:
-        """Records failed that have no callback."""
+        """Count failed records that have no callback."""
         self.losses.records += records
         self.losses.first_error = self.losses.first_error or error
 
@@ -511,7 +514,7 @@ class Sender:
         *,
         error: ClientError | None = None,
     ) -> None:
-        """Tell everybody who waits for the batch; a second call does nothing."""
+        """Report a batch's outcome to its callbacks and waiters. A second call does nothing."""
         if batch.resolved:
             return
         batch.resolved = True

@@ -1,9 +1,9 @@
-"""The hot path: one record into its partition's open batch.
+"""The producer's hot path, which adds one record to its partition's open batch.
 
-A record costs an encoding (one formatting of bytes), an append and a few comparisons; no
-future, no task, no lock, unless the caller asks to be told about it. Everything else happens a
-batch at a time. The compiled codec takes the usual records that fit in what an open batch has
-reserved; all others, and every error, are handled here.
+A record costs one formatting of bytes, an append and a few comparisons. It needs no future, task or
+lock unless the caller wants its outcome. All other work happens per batch. The compiled codec takes
+ordinary records that fit into an open batch's reserved memory. This module handles all other
+records, and every error.
 """
 
 from __future__ import annotations
@@ -43,14 +43,15 @@ from streamlog.model.errors import Reason
 from streamlog.model.partitioning import default_partitioner
 
 _VARINTS_END: Final = RECORDS_MAX - 64
-"""Key and value together below this: every length has its varint in the table."""
+"""For a record smaller than this, every length has its varint in the table."""
 _NEIGHBOURS_MAX: Final = 4
 STICKY_MS: Final = 100
-"""Records without a key go on to another partition after so long, or after a full batch: what comes
-together is stored together, and over time it is spread evenly."""
+"""Records without a key move to another partition after this time, or after a full batch. Records
+that arrive together are stored together, and the load evens out over time.
+"""
 
 Partitioner = Callable[[bytes], int]
-"""Hash of a key, not negative; the partition is its remainder by the number of partitions."""
+"""Returns a non-negative hash of a key. The partition is the hash modulo the partition count."""
 
 
 class TopicWriter:
@@ -75,7 +76,7 @@ class TopicWriter:
         )
         self._queues: list[PartitionQueue] = []
         self._keyed: tuple[PartitionQueue, ...] = ()
-        """Those that keys are spread over."""
+        """The partitions that keys are spread over."""
         self._sticky: PartitionQueue
         self._turn = first_partition
         self._sticky_bytes = 0
@@ -84,8 +85,10 @@ class TopicWriter:
         self.bind(view)
 
     def bind(self, view: TopicView) -> list[PartitionQueue]:
-        """Take newer metadata; returns the queues of a topic that is gone, for the caller: what
-        waits there goes on in their successors."""
+        """Apply newer metadata. If the topic was recreated, return the old partition queues.
+
+        The caller must move their waiting batches to their successors.
+        """
         abandoned: list[PartitionQueue] = []
         if view.topic_id != self.topic_id:
             abandoned, self._queues = self._queues, []
@@ -108,7 +111,7 @@ class TopicWriter:
 
     @property
     def queues(self) -> list[PartitionQueue]:
-        """One a partition."""
+        """The queue of each partition."""
         return self._queues
 
     def send_nowait(
@@ -121,25 +124,29 @@ class TopicWriter:
         partition: int | None = None,
         on_delivery: Delivery | None = None,
     ) -> None:
-        """Put a record into its partition's open batch.
+        """Add a record to its partition's open batch.
 
         Args:
-            value: None is a tombstone.
-            key: Chooses the partition; None spreads records batch by batch.
-            timestamp_ms: Unix milliseconds, -2^62 + 1 to 2^62 - 1, or a datetime with a time zone;
-                default: now, or at most `linger_ms` ago while the event loop runs.
-            headers: Names and values, at most 255: pairs, or a dict.
-            partition: Instead of the key's.
-            on_delivery: Called once with the metadata or the error. Without it, errors are
-                raised by the next `flush` or by `close`.
+            value: The value. None is a tombstone.
+            key: The key, which chooses the partition. Records without one are spread batch by
+                batch.
+            timestamp_ms: Unix milliseconds from -2^62 + 1 to 2^62 - 1, or a datetime with a time
+                zone. The default is the current time, which may be up to `linger_ms` old while the
+                event loop runs.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs. Each value is bytes or
+                None.
+            partition: The partition to use. By default the key chooses it.
+            on_delivery: A function that is called once, with `(metadata, None)` if the record was
+                stored or with `(None, error)` if it failed. Without it, `flush` or `close` reports
+                a failure.
 
         Raises:
-            BufferFull: nothing was taken; `await producer.room()` and send again.
-            RecordRejected: the record is larger than any batch may be.
-            ValueError: a header, the partition or the timestamp is out of its range.
-            ClientClosed, ClientDefect: the producer was closed, or broke.
-            TypeError: key or value are not bytes, a header or the timestamp is not what it must be.
-            WrongUse: not in the thread that the producer belongs to.
+            BufferFull: The record was not accepted. Await `Producer.room`, and send it again.
+            RecordRejected: The record is larger than any batch may be.
+            ValueError: A header, the partition or the timestamp is out of range.
+            TypeError: The key, the value, a header or the timestamp has the wrong type.
+            ClientError: The producer is closed or has failed.
+            WrongUse: The call came from a thread that does not own the producer.
         """
         if get_ident() != self._home.thread:
             raise self._home.elsewhere()
@@ -234,7 +241,7 @@ class TopicWriter:
             batch.max_timestamp_ms = stamp_ms
 
     def send_marked(self, record: MarkedRecord) -> None:
-        """For the producer: as `send_nowait`, of a `record` with an id or an expiry."""
+        """Add a record that has an id or an expiry, as `send_nowait` does for others."""
         self._home.check()
         if self.closed_error is not None:
             raise self.closed_error
@@ -251,8 +258,10 @@ class TopicWriter:
         record.add_to(queue, self._accumulator)
 
     def send_run(self, records: Sequence[Sendable], start: int, stop: int) -> int:
-        """Send of `records[start:stop]` what the compiled codec takes in one call; returns the index
-        of the first that it did not, which is for `send_nowait`."""
+        """Add as many of `records[start:stop]` as the compiled codec takes in one call.
+
+        Return the index of the first record that it declined, which needs `send_nowait`.
+        """
         if compiled.codec is None or get_ident() != self._home.thread:
             return start
         # An application's partitioner is asked once for a record, and may do anything.
@@ -263,7 +272,7 @@ class TopicWriter:
         )
 
     def _move_on(self) -> None:
-        """The next partition in turn, passing over neighbours that have more waiting."""
+        """Choose the next partition for keyless records, skipping neighbours with longer queues."""
         count = len(self._queues)
         best = min(
             range(1, min(_NEIGHBOURS_MAX, count) + 1),
@@ -273,7 +282,7 @@ class TopicWriter:
         self._sticky = self._queues[self._turn]
 
     def batch_sealed(self, queue: PartitionQueue, size_bytes: int, now_ms: float) -> None:
-        """A batch is complete; records without a key may go on in another partition."""
+        """Count a sealed batch, and move keyless records to another partition if that is due."""
         if queue is not self._sticky:
             return
         self._sticky_bytes += size_bytes
@@ -286,7 +295,7 @@ class TopicWriter:
             self._sticky_bytes, self._sticky_since_ms = 0, now_ms
 
     def queue_of(self, partition: int) -> PartitionQueue:
-        """The partition's queue. Raises ValueError when there is no such partition."""
+        """Return a partition's queue. Raises ValueError if there is no such partition."""
         if type(partition) is not int:
             partition = partition_number(partition)
         if not 0 <= partition < len(self._queues):
@@ -297,7 +306,7 @@ class TopicWriter:
 
 
 def too_large(count: int, size_bytes: int) -> ClientError:
-    """What to raise for records that are more than any batch holds."""
+    """Return the error for records that exceed the size of any batch."""
     return rejected(
         Reason.BATCH_TOO_LARGE,
         f"a batch of {count} records has {size_bytes} bytes before compression; allowed are"
@@ -306,7 +315,7 @@ def too_large(count: int, size_bytes: int) -> ClientError:
 
 
 def _content_bytes_max(view: TopicView) -> int:
-    """What fits in one batch of the topic, however little it compresses."""
+    """Return the content size that fits into a batch of the topic even without compression."""
     if not view.batch_bytes_max:
         return BATCH_CONTENT_BYTES_MAX
     return view.batch_bytes_max - PREFIX_BYTES

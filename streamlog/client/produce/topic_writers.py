@@ -1,7 +1,6 @@
-"""The topics that a producer sends to: the writers of those that are known, and where records wait
-for the others.
+"""A producer's topics: a writer for each loaded topic, and a holding area for each other one.
 
-Invariant: a topic is in one of the two at most, so that what waits goes first.
+Invariant: a topic is never in both, so held records are sent before later ones.
 """
 
 from __future__ import annotations
@@ -23,12 +22,13 @@ from streamlog.client.transport import Clock
 _LOG = logging.getLogger("streamlog.client")
 
 SECONDS_BELOW: Final = 1_000_000_000_000
-"""As milliseconds this is in 2001, as seconds far in the future: a topic with retention deletes at
-once what was given seconds, or 0."""
+"""A timestamp below this (the year 2001) is probably in seconds, or 0. A topic with retention would
+delete such a record at once.
+"""
 
 
 class TopicWriters:
-    """One of a producer."""
+    """Loads topics for one producer, and keeps their writers."""
 
     def __init__(
         self,
@@ -41,14 +41,19 @@ class TopicWriters:
         lose: Callable[[int, ClientError], None],
         on_defect: Callable[[BaseException], None],
     ) -> None:
-        """Args:
-        patience_ms: How long a record waits for the metadata of its topic.
-        make_writer: Of a topic that became known.
-        lose: Told of records that failed and have no callback.
-        on_defect: Told of what nobody foresaw.
+        """Start without any topics.
+
+        Args:
+            metadata: The producer's view of the cluster.
+            accumulator: The producer's accumulator.
+            clock: The producer's clock.
+            patience_ms: How long a record waits for its topic's metadata.
+            make_writer: Creates the writer of a topic that has been loaded.
+            lose: Counts failed records that have no callback.
+            on_defect: Receives an unexpected exception of a loading task.
         """
         self.known: dict[str, TopicWriter] = {}
-        """By name."""
+        """The writers of the loaded topics, by name."""
         self._unloaded: dict[str, UnloadedTopic] = {}
         self._metadata = metadata
         self._accumulator = accumulator
@@ -57,11 +62,11 @@ class TopicWriters:
         self._make_writer, self._lose = make_writer, lose
         self._tasks = Tasks(on_defect)
         self._warned: dict[str, None] = {}
-        """Topics whose records have timestamps that can hardly be meant."""
+        """The topics for which a warning about implausible timestamps has been logged."""
         self._closed_error: ClientError | None = None
 
     def unloaded(self, topic: str) -> UnloadedTopic:
-        """Where records of a topic wait that is not known yet. Raises TypeError, ValueError."""
+        """Return a topic's holding area, and start to load it. Raises TypeError or ValueError."""
         unloaded = self._unloaded.get(topic_name(topic))
         if unloaded is None:
             unloaded = self._unloaded[topic] = UnloadedTopic(
@@ -79,22 +84,22 @@ class TopicWriters:
 
     @property
     def waiting_records(self) -> int:
-        """Records whose topics are not known yet."""
+        """The number of records whose topics are not loaded yet."""
         return sum(unloaded.records for unloaded in self._unloaded.values())
 
     async def settled(self) -> None:
-        """Until what waits now was handed to its writer, or has failed."""
+        """Wait until every record that is held now has reached its writer or has failed."""
         for unloaded in list(self._unloaded.values()):
             await unloaded.settled()
 
     def refuse(self, error: ClientError) -> None:
-        """Take no more records of known topics."""
+        """Make the writers of loaded topics refuse new records with this error."""
         self._closed_error = error
         for writer in self.known.values():
             writer.closed_error = error
 
     def fail(self, error: ClientError) -> None:
-        """Take no more records, and fail those that wait."""
+        """Refuse new records, and fail the held ones."""
         for unloaded in self._unloaded.values():
             if unloaded.writer is not None:
                 unloaded.writer.closed_error = error
@@ -102,13 +107,12 @@ class TopicWriters:
         self.refuse(error)
 
     async def close(self, error: ClientError) -> None:
-        """End, failing what waits."""
+        """Stop loading topics, and fail the held records."""
         await self._tasks.close()
         self.fail(error)
 
     def on_metadata(self) -> list[PartitionQueue]:
-        """Topics may have got more partitions, or be other ones of the same name; returns the queues
-        of those that are gone."""
+        """Apply new metadata to all writers, and return the old queues of recreated topics."""
         abandoned: list[PartitionQueue] = []
         for writer in self._writers():
             view = self._metadata.known_topic(writer.topic)
@@ -117,7 +121,7 @@ class TopicWriters:
         return abandoned
 
     def batch_sealed(self, queue: PartitionQueue) -> None:
-        """A batch is complete."""
+        """Notify the writer of a sealed batch, and warn once about implausible timestamps."""
         writer = self.known.get(queue.topic)
         if writer is None and queue.topic in self._unloaded:
             writer = self._unloaded[queue.topic].writer
@@ -150,13 +154,13 @@ class TopicWriters:
         return [*self.known.values(), *(writer for writer in handed if writer is not None)]
 
     def _place_of(self, topic: str) -> TopicWriter | UnloadedTopic:
-        """Where its next record goes. Raises ClientError when it takes none any more."""
+        """Return where the topic's next record goes. Raises ClientError if the producer is closed."""
         if self._closed_error is not None:
             raise self._closed_error
         return self.known.get(topic) or self.unloaded(topic)
 
     async def _load(self, topic: UnloadedTopic) -> None:
-        """Until nothing waits for it any more; if it is not known then, the next record asks anew."""
+        """Load a topic while anything waits for it. After a failure, the next record tries again."""
         writer = await topic.load()
         del self._unloaded[topic.name]
         if writer is not None:

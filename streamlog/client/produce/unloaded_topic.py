@@ -1,10 +1,10 @@
-"""Records for a topic whose partitions are not known yet, in the order they came.
+"""Holds records, in order, for a topic whose metadata has not been loaded yet.
 
-It takes records as the topic's writer will, waits for the metadata, and hands them over. A topic
-that stays unknown, or a cluster that does not answer, costs the records of this topic only.
+It accepts records as the topic's writer would, waits for the metadata, and passes them on. If the
+topic stays unknown or the cluster does not answer, only this topic's records fail.
 
-Invariant: what waits is sent or fails, once, in order; nothing is sent past it.
-Invariant: its bytes count in `buffer_bytes`.
+Invariant: each held record is sent or fails exactly once, in order, and no record overtakes it.
+Invariant: held records count towards `buffer_bytes`.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from streamlog.client.transport import Clock
 from streamlog.model.errors import Reason
 
 RECORD_OVERHEAD_BYTES: Final = 256
-"""What a record that waits costs besides its bytes."""
+"""The memory that a held record takes in addition to its bytes."""
 YIELD_EVERY_RECORDS: Final = 1_024
 
 
 @dataclass(slots=True)
 class _Waiting:
-    """A record, or a caller who waits for the writer."""
+    """A held record, or a caller that waits for the writer."""
 
     since_ms: float
     records: int
@@ -55,7 +55,7 @@ class _Waiting:
 
 
 class UnloadedTopic:
-    """One topic's place to wait."""
+    """The holding area for the records of one topic."""
 
     def __init__(
         self,
@@ -69,17 +69,23 @@ class UnloadedTopic:
         lose: Callable[[int, ClientError], None],
         place_of: Callable[[str], TopicWriter | UnloadedTopic],
     ) -> None:
-        """Args:
-        patience_ms: How long a record waits for a cluster that does not answer.
-        make_writer: Of the topic, once it is known.
-        lose: Told of records that failed and have no callback.
-        place_of: Where the next record goes when nothing may wait here any more.
+        """Start without any records.
+
+        Args:
+            name: The name of the topic.
+            metadata: The producer's view of the cluster.
+            accumulator: The producer's accumulator.
+            clock: The producer's clock.
+            patience_ms: How long a record waits for a cluster that does not answer.
+            make_writer: Creates the topic's writer once it is loaded.
+            lose: Counts failed records that have no callback.
+            place_of: Returns where records go after this holding area has ended.
         """
         self.name = name
         self.writer: TopicWriter | None = None
-        """As soon as the topic is known; what waits goes there first."""
+        """The writer, as soon as the topic is loaded. The held records go to it first."""
         self._is_over = False
-        """Nothing may wait here any more."""
+        """Whether this holding area accepts no more records."""
         self._make_writer, self._lose, self._place_of = make_writer, lose, place_of
         self._metadata = metadata
         self._accumulator = accumulator
@@ -87,11 +93,13 @@ class UnloadedTopic:
         self._patience_ms = patience_ms
         self._waiting: deque[_Waiting] = deque()
         self._partitions = 1
-        """That records name. Some may be so new that not every node knows them."""
+        """The partition count that the held records need. New partitions may not be known
+        everywhere.
+        """
 
     @property
     def records(self) -> int:
-        """That wait."""
+        """The number of held records."""
         return sum(waiting.records for waiting in self._waiting)
 
     def send_nowait(
@@ -104,7 +112,10 @@ class UnloadedTopic:
         partition: int | None = None,
         on_delivery: Delivery | None = None,
     ) -> None:
-        """As `TopicWriter.send_nowait`; what only the partitions tell is told to `on_delivery`."""
+        """Hold a record for `TopicWriter.send_nowait`.
+
+        Errors that depend on the topic's metadata are reported later, as failed deliveries.
+        """
         if not callable(on_delivery):
             check_functions(on_delivery=on_delivery)
         if headers is not None:
@@ -134,7 +145,7 @@ class UnloadedTopic:
         self._hold(size_bytes, send, on_delivery)
 
     def send_marked(self, record: MarkedRecord) -> None:
-        """As `TopicWriter.send_marked`."""
+        """Hold a record for `TopicWriter.send_marked`."""
         if self._is_over:
             self._place_of(self.name).send_marked(record)
             return
@@ -150,14 +161,13 @@ class UnloadedTopic:
         self._add(1, size_bytes, send, partial(self._tell, on_delivery))
 
     async def loaded(self) -> TopicWriter:
-        """The writer, when everything before was handed over. Raises what `ClusterMetadata.topic`
-        does."""
+        """Return the writer once it has all earlier records. Raises as `ClusterMetadata.topic`."""
         future: asyncio.Future[TopicWriter] = asyncio.get_running_loop().create_future()
         self._add(0, 0, partial(_resolve, future), partial(_refuse, future))
         return await future
 
     async def settled(self) -> None:
-        """Until everything that waits now was handed over, or failed."""
+        """Wait until every record that is held now has reached the writer or has failed."""
         if self._waiting:
             last = self._waiting[-1]
             if last.ended is None:
@@ -165,14 +175,16 @@ class UnloadedTopic:
             await asyncio.shield(last.ended)
 
     def fail_all(self, error: ClientError) -> None:
-        """Nothing will come of it."""
+        """Fail all held records, and accept no more."""
         self._is_over = True
         while self._waiting:
             self._fail_next(error)
 
     async def load(self) -> TopicWriter | None:
-        """Ask for the topic until nobody waits for it any more. Returns its writer, which has all
-        that waited; None: the topic did not become known."""
+        """Request the topic's metadata for as long as anything waits for it.
+
+        Return the writer after it has received the held records, or None if loading failed.
+        """
         while self._waiting:
             try:
                 view = await self._metadata.topic(
@@ -192,7 +204,7 @@ class UnloadedTopic:
         return None
 
     def _fail_due(self, error: ClientError) -> None:
-        """The first one's time is over, and that of those which came little later."""
+        """Fail the oldest held record, and all others that have waited long enough."""
         wait_ms = self._patience_ms if error.retriable else 0.0
         if error.reason == Reason.UNKNOWN_TOPIC.name:
             wait_ms = self._metadata.policy.unknown_topic_wait_ms

@@ -1,1 +1,1 @@
-"""Queues in the client: their administration, and the workers that receive from them."""
+"""The client's side of queues: sending, receiving, workers, schedules and administration."""

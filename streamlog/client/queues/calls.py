@@ -1,4 +1,4 @@
-"""The calls of QueueService and ScheduleService, tried at one node after the other."""
+"""Calls QueueService and ScheduleService, trying one node after another."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from streamlog.client.connections.connection import ResponseT
 from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest
 
 COORDINATOR_MS: Final = 5_000
-"""So long a node may wait for a coordinator to be elected."""
+"""How long a node may wait for a coordinator to be elected."""
 
 
 async def call_queues(
@@ -19,7 +19,7 @@ async def call_queues(
 ) -> ResponseT:
     """Call the method that takes this request. Raises ClientError.
 
-    A Receive whose answer is lost is repeated; its messages come again after their leases.
+    A Receive whose response is lost is repeated. Its messages return when their leases end.
     """
     (service,) = request.DESCRIPTOR.file.services_by_name.values()
     return await metadata.call_any(

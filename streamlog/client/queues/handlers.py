@@ -133,11 +133,11 @@ class Handlers:
         self._is_stopping = self._is_cancelled = False
         self._error: BaseException | None = None
         self._gave_back = asyncio.Event()
-        """Set when the last poll, which could lease a returned message again, was given up."""
+        """Is set when the last poll has ended, so that it cannot lease a returned message again."""
         self.ended = asyncio.Event()
 
     async def run(self, give_back: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Work until `stop`. `give_back` releases what the queue has leased ahead."""
+        """Handle messages until `stop`. `give_back` releases the queue's prefetched messages."""
         try:
             if not self._is_stopping:
                 self._taking = self._start(self._take())
@@ -188,7 +188,7 @@ class Handlers:
                 return
 
     async def _take(self) -> None:
-        """Receive messages for the free handlers. A cluster that answered once is waited for."""
+        """Receive messages for free handlers. Outages are retried once the cluster has answered."""
         timeout_ms: int | None = 0
         while True:
             while not self._free:
@@ -312,7 +312,7 @@ class Handlers:
                 await self._settle(message, queue.nack(message, delay=0, error=error))
 
     async def _settle(self, message: Message[Any], settling: Awaitable[bool]) -> bool:
-        """Return whether the cluster took the call."""
+        """Await a settlement, log its failure, and return whether the call succeeded."""
         try:
             await settling
         except ClientError as failure:
@@ -350,7 +350,7 @@ class Handlers:
 
 
 def _is_request_to_stop(error: BaseException) -> bool:
-    """Whether the handler ended the worker without reporting a failure."""
+    """Return whether the handler ended the worker without reporting a failure."""
     if isinstance(error, SystemExit):
         return not error.code
     return isinstance(error, KeyboardInterrupt)

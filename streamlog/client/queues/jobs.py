@@ -35,7 +35,8 @@ class Jobs:
         self._metadata: ClusterMetadata | None = None
         self._producer: Producer | None = None
         self._definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
-        """By queue: when it was read, and the definition. None: the user may not describe it."""
+        """Each queue's definition and when it was read. It is None if the user may not describe it.
+        """
         self._describing: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
         """The calls that read definitions now. Concurrent sends share one."""
         self._is_closed = False

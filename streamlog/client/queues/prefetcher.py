@@ -1,7 +1,8 @@
 """Polls a queue for messages, and holds those that the application has not taken yet.
 
-Invariant: a message is handed to the application only within its lease, by this machine's clock.
-Invariant: what was prefetched and not handed out goes back after half its lease, uncounted.
+Invariant: the application gets a message only within its lease, by this machine's clock.
+Invariant: a prefetched message that is not taken within half of its lease is released, which does
+not count as a delivery.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ class Prefetcher:
         return self._release_prefetched()
 
     async def _await_poll(self, wait_s: float) -> None:
-        """Callers share one poll, and it outlives them: a cancelled wait loses no message."""
+        """Wait for the shared poll. It outlives its callers, so a cancelled wait loses no message."""
         polling = self._polling
         if polling is None or polling.done():
             polling = self._polling = asyncio.ensure_future(self._poll(ceil(wait_s * 1_000)))
@@ -106,7 +107,10 @@ class Prefetcher:
         return Message(*record_of(told), *lease, self._queue, is_last_delivery=told.last_delivery)
 
     def _has_messages(self) -> bool:
-        """The timer comes too late when the application has blocked the loop."""
+        """Return whether messages are prefetched, after releasing expired ones.
+
+        The timer alone is too late if the application has blocked the event loop.
+        """
         if self._prefetched:
             first = self._prefetched[0]
             if asyncio.get_running_loop().time() >= first.leased_at_s + first.lease_ms / 1_000:

@@ -1,4 +1,4 @@
-"""Leases by their receipts, for gateways: one process receives a message, and another settles it."""
+"""Settles messages by receipt, for gateways in which another process may have received them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _OUTCOMES: dict[int, Outcome] = {
 
 
 class Delivery(NamedTuple):
-    """A record under a lease."""
+    """A leased record with its receipt."""
 
     receipt: bytes
     record: ConsumerRecord
@@ -28,13 +28,13 @@ class Delivery(NamedTuple):
 
 
 class Receipts:
-    """Each method is one call of QueueService; nothing is kept between them. They raise ClientError."""
+    """Makes stateless calls of QueueService, one per method. All methods raise ClientError."""
 
     def __init__(self, client: ScheduleOperations) -> None:
         self._metadata = client._cluster()  # noqa: SLF001 - this is a part of the client
 
     async def receive(self, queue: str, count: int, wait_ms: int, lease_ms: int) -> list[Delivery]:
-        """With order per key, several of one key may come together."""
+        """Lease messages. Even with order per key, several with one key may arrive together."""
         request = pb.ReceiveRequest(
             queue=queue,
             max_messages=count,
@@ -49,17 +49,17 @@ class Receipts:
         ]
 
     async def ack(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
-        """They are done."""
+        """Acknowledge messages, so that they are not delivered again."""
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
         return await self._settle(queue, [how] if receipts else [])
 
     async def release(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
-        """They come again at once, and this delivery does not count."""
+        """Return unprocessed messages to the queue without counting a delivery attempt."""
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
         return await self._settle(queue, [how] if receipts else [])
 
     async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[Outcome]:
-        """Each lease, given by its receipt, ends so many milliseconds from now."""
+        """Renew leases. Each is given as a receipt and its new length in milliseconds from now."""
         settlements = [
             pb.Settlement(receipts=[receipt], disposition=pb.DISPOSITION_EXTEND, duration_ms=for_ms)
             for receipt, for_ms in leases
@@ -75,7 +75,7 @@ class Receipts:
 
 
 def record_of(told: pb.QueueMessage) -> ConsumerRecord:
-    """As a consumer would get it."""
+    """Convert a queue message to the record that a consumer would get."""
     record = told.record
     return ConsumerRecord(
         told.topic,

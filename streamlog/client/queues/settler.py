@@ -1,4 +1,4 @@
-"""Sends settlements, one call at a time: those that come meanwhile share the next."""
+"""Sends settlements one call at a time, and batches those that arrive during a call."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
 
 
 class Settler:
-    """Of one queue. What was added is sent, also when nobody waits for it any more."""
+    """Sends one queue's settlements, even those that nobody awaits any more."""
 
     def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
         self._metadata, self._queue = metadata, queue
@@ -24,7 +24,7 @@ class Settler:
         self.sending: asyncio.Task[None] | None = None
 
     def add(self, settlement: pb.Settlement) -> Outcome:
-        """Of 1 to SETTLE_RECEIPTS_MAX receipts."""
+        """Queue a settlement of 1 to SETTLE_RECEIPTS_MAX receipts, and return its future result."""
         loop = asyncio.get_running_loop()
         self._waiting.append((settlement, loop.create_future()))
         self.sending = self.sending or loop.create_task(self._send_all())

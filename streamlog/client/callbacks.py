@@ -49,7 +49,7 @@ def notify(
         if on_exit is None:
             raise
         on_exit(error)
-    except BaseException:  # a CancelledError of the callback's own, too, must not cancel the client
+    except BaseException:  # Even a callback's CancelledError must not cancel the client.
         log_failure(callback)
 
 

@@ -64,7 +64,7 @@ class Codec(Protocol):
         by the hash of the key. `now_ms` is the default timestamp in overdue batches.
         """
 
-    # For nodes: as in `streamlog.model.kafka_records`; None: declined.
+    # Nodes use these. They mirror `streamlog.model.kafka_records`, and return None to decline.
 
     def check_kafka_records(self, plain: bytes, count: int, /) -> tuple[int, int] | None: ...
 

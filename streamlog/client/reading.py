@@ -254,7 +254,7 @@ class Reading:
             if layout is None:
                 fields = await infer_schema(self._begin(consumer, ranges), keep_invalid, threads)
                 layout = Layout(fields, keep_invalid)
-                consumer.assign([])  # forgets what the first pass has paused
+                consumer.assign([])  # This clears the pauses of the first pass.
             scan = self._begin(consumer, ranges)
             async with aclosing(record_batches(scan, layout, threads)) as batches:
                 async for batch in batches:

@@ -87,7 +87,7 @@ class Scan:
                     stored = await anext(batches)
             except TimeoutError:
                 await self._advance_all()
-                # A fetch is retried for ever; this call is not.
+                # A fetch retries forever, but this call raises if the leaders are unreachable.
                 await self._consumer.end_offsets(self._left)
                 batches = self._consumer.stored_batches()
                 continue

@@ -59,7 +59,7 @@ class SharedLoop:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
         self._open: dict[LoopCalls, None] = {}
-        """Of the clients that are not closed."""
+        """The handles of the open clients."""
         self._ends_at_exit = False
 
     def acquire(self, calls: LoopCalls) -> asyncio.AbstractEventLoop:
@@ -107,7 +107,7 @@ class SharedLoop:
         with self._lock:
             self._end_loop()
         if ending:
-            await_grpc_end()  # its thread would meet an interpreter that is gone
+            await_grpc_end()  # gRPC's thread must not outlive the interpreter.
         if late:
             warnings.warn(
                 f"{len(late)} clients were not closed, and did not end within {EXIT_TIMEOUT_S:.0f} s"

@@ -533,12 +533,13 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         """
         if isinstance(records, str | BYTES_LIKE) or not isinstance(records, Iterable):
             return self._worker.run(self._aio.send_many(topic, records))
-        if type(records) in (list, tuple) and records:  # Nothing of the caller's runs meanwhile.
+        if type(records) in (list, tuple) and records:
+            # Iterating over these runs none of the caller's code, so the event loop may do it.
             return self._worker.run(self._aio.send_many(topic, records))
         count = 0
         iterator = iter(records)
         while chunk := list(islice(iterator, CHUNK_RECORDS)):
-            sending = self._aio._send_many(topic, chunk, count)  # noqa: SLF001  # its other half
+            sending = self._aio._send_many(topic, chunk, count)  # noqa: SLF001
             count = self._worker.run(sending)
         return count
 
@@ -656,7 +657,7 @@ class Queue(_Blocking, aio=aio_queue.Queue):
             handle = in_threads(
                 threads, handler, queue=self, time_limit_s=options.time_limit_s, on_stuck=on_stuck
             )
-            work = self._aio._run_with(handle, options, times_itself=True)  # noqa: SLF001 - its other half
+            work = self._aio._run_with(handle, options, times_itself=True)  # noqa: SLF001
             self._worker.run_worker(work, self._aio.stop)
 
     def stop(self) -> None:
@@ -773,7 +774,7 @@ class Client(_Blocking, aio=aio_client.Client):
     @documented_as(aio_client.Client.queue)
     def queue(self, name: str, **options: Any) -> Queue:
         queue = self._own(Queue, {"name": name, **options})
-        self._aio._share_sending(queue._aio, options)  # noqa: SLF001 - their other halves
+        self._aio._share_sending(queue._aio, options)  # noqa: SLF001
         return queue
 
     request = _waits(aio_client.Client.request)
@@ -828,7 +829,7 @@ class Client(_Blocking, aio=aio_client.Client):
     cancel_scheduled = _waits(aio_client.Client.cancel_scheduled)
     reschedule = _waits(aio_client.Client.reschedule)
 
-    @_like(aio_client.Client.read)  # type: ignore[arg-type]  # which an option `self` would break
+    @_like(aio_client.Client.read)  # type: ignore[arg-type]  # `self` may be in **options
     def read(self, *args: Any, **kwargs: Any) -> Reading:
         self._worker.check()
         return Reading(self._aio.read(*args, **kwargs), self)
@@ -848,7 +849,7 @@ class Client(_Blocking, aio=aio_client.Client):
 
     def _queues(self) -> list[aio_queue.Queue]:
         own = [each._aio for each in list(self._made) if isinstance(each, Queue)]  # noqa: SLF001
-        return own + self._aio._queues()  # noqa: SLF001 - its other half, which has the servers
+        return own + self._aio._queues()  # noqa: SLF001 - this adds the servers
 
     def _close(self, timeout_ms: float | None) -> None:
         with self._closing:
@@ -888,7 +889,7 @@ def _parts_of(name: str, client: object) -> tuple[LoopCalls, Any]:
     calls = getattr(client, "_worker", None)
     if not isinstance(calls, LoopCalls):
         raise TypeError(f"{name} is {client!r}; give one of streamlog.client.sync")
-    return calls, client._aio  # type: ignore[attr-defined]  # noqa: SLF001  # this one's other half
+    return calls, client._aio  # type: ignore[attr-defined]  # noqa: SLF001
 
 
 class Worker:

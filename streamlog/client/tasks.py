@@ -42,8 +42,8 @@ class Tasks:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.pop(task, None)
         if task.cancelled():
-            # Nobody but `cancel` may do this: a transport that raises CancelledError for a call
-            # that was cancelled would end the loop around it without a trace.
+            # Only `cancel` may cancel a task. If a transport raised CancelledError for a cancelled
+            # call, the task would otherwise end without a trace.
             error: BaseException | None = (
                 None if self._closed else RuntimeError("a task of the client was cancelled")
             )

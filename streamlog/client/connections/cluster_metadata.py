@@ -204,7 +204,7 @@ class ClusterMetadata:
             self._live[node_id] = None
         is_news = (node_id, term) != (view.leader_node_id, view.leader_term)
         if term == view.leader_term and view.leader_node_id != 0:
-            return False  # a term has one leader, and it is known
+            return False  # A term has only one leader, and we know it.
         view.leader_node_id, view.leader_term = node_id, term
         return is_news
 
@@ -275,11 +275,11 @@ class ClusterMetadata:
                 except ClientError:
                     if name in self._topics or name not in self._errors:
                         raise
-                    raise copy_of(self._errors[name]) from None  # that was answered before
+                    raise copy_of(self._errors[name]) from None  # An earlier response says more.
                 seen = self._answers
                 view, error = self._topics.get(name), self._errors.get(name)
                 if view is None and error is None:
-                    continue  # the question was asked before this one
+                    continue  # The shared request began before this topic was sought.
                 if now_ms() >= deadline_ms or (error and error.reason != Reason.UNKNOWN_TOPIC.name):
                     if view is None:
                         assert error is not None
@@ -380,7 +380,7 @@ class ClusterMetadata:
                 async with asyncio.timeout(METADATA_AGE_MS_MAX / 1000):
                     await self._refresh_wanted.wait()
             except TimeoutError:
-                pass  # old enough to be asked for again
+                pass  # The periodic refresh is due.
             if now_ms() - idle_since_ms > REFRESH_SPACING_MS_MAX:
                 backoff.reset()
             self._refresh_wanted.clear()
@@ -469,7 +469,9 @@ class ClusterMetadata:
         for topic in answer.topics:
             if topic.HasField("error"):
                 error = self._errors[topic.name] = from_wire(topic.error)
-                if not isinstance(error, PermissionDenied):  # else its leaders say when that ends
+                if not isinstance(error, PermissionDenied):
+                    # A denied topic stays cached, so that its leaders can report when the denial
+                    # ends.
                     self._drop(topic.name)
             else:
                 self._errors.pop(topic.name, None)
@@ -483,7 +485,7 @@ class ClusterMetadata:
     def _take_topic(self, topic: TopicMetadata) -> None:
         known = self._topics.get(topic.name)
         if known is not None and known.topic_id != topic.topic_id:
-            self._drop(topic.name)  # deleted, and made anew under the same name
+            self._drop(topic.name)  # The topic was recreated.
             known = None
         count = len(topic.partitions)
         view = known or TopicView(topic.name, topic.topic_id, 0, 0, 0)

@@ -133,7 +133,7 @@ class Connection:
                 LOG_SERVICE + "Handshake", request, HandshakeResponse, HANDSHAKE_TIMEOUT_MS
             )
         except ClientError as error:
-            error.indefinite = False  # nothing was asked of the node yet
+            error.indefinite = False  # The real request has not been sent yet.
             raise
         self._pool.check_cluster(answer.cluster_id, self.address)
         return NodeLimits(

@@ -34,7 +34,7 @@ def located(file: File) -> Path:
     """Return an absolute path, which stays valid after the program has changed its directory."""
     try:
         return Path(file).expanduser().absolute()
-    except RuntimeError:  # no such home: reading it says so
+    except RuntimeError:  # The home directory is unknown. Reading the file will report that.
         return Path(file)
 
 

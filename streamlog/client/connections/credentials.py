@@ -80,7 +80,7 @@ class _Secret:
 
     async def newest(self) -> str:
         if self._path is not None:
-            with suppress(ValueError):  # it is being replaced
+            with suppress(ValueError):  # The file is being replaced.
                 self._value = await self._offload(self._read)
         return self._value
 

@@ -49,9 +49,9 @@ CHANNEL_OPTIONS: Final[Options] = (
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", BACKOFF_FIRST_MS),
     ("grpc.max_reconnect_backoff_ms", BACKOFF_MAX_MS),
-    # Despite its name: how long one attempt to connect may take.
+    # Despite its name, this is the timeout of one attempt to connect.
     ("grpc.min_reconnect_backoff_ms", 1_000),
-    # A node that was moved has another address under its name; gRPC would look after 30 s.
+    # A moved node has a new address under its name. By default gRPC would re-resolve after 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 2_000),
     ("grpc.enable_retries", 0),
     ("grpc.enable_http_proxy", 0),
@@ -122,8 +122,8 @@ async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
     except grpc.aio.UsageError as error:
         return TransportError(_CANCELLED, str(error))
     except asyncio.CancelledError as cancelled:
-        # GRPC says so for a call that was ended from here, too; in asyncio the exception belongs to
-        # a task that is cancelled, and would end the loop around the call.
+        # gRPC also raises this for a call that was cancelled locally. Unless our task is being
+        # cancelled, it must not propagate, because it would end the caller's loop.
         task = asyncio.current_task()
         if task is None or task.cancelling():
             del answer
@@ -183,7 +183,7 @@ class _GrpcStream:
         try:
             await call.write(message)
         except asyncio.InvalidStateError:
-            # It was sent into a call that has ended already: say how that ended.
+            # The call had already ended, so report its status.
             code = await call.code()
             if code is grpc.StatusCode.OK:
                 return TransportError(_UNAVAILABLE, "the server ended the call")

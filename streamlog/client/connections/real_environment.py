@@ -41,7 +41,7 @@ class WakingClock(SystemClock):
 def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Environment:
     """Return an environment with gRPC, threads, and the system's clocks and random numbers."""
     check_text(client_id=client_id)
-    # Here, because the simulator needs no gRPC.
+    # This import is late because the simulator does not need gRPC.
     from streamlog.client.connections.grpc_transport import GrpcConnector
 
     connector = GrpcConnector(client_id, tls)

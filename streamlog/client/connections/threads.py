@@ -23,13 +23,13 @@ async def in_thread(work: Callable[[], ResultT]) -> ResultT:
     def run() -> None:
         try:
             outcome.set_result(work())
-        except StopIteration:  # which asyncio's futures refuse
+        except StopIteration:  # The futures of asyncio refuse this exception.
             outcome.set_exception(RuntimeError("the function raised StopIteration"))
         except BaseException as error:
             outcome.set_exception(error)
 
     try:
         threading.Thread(target=run, name="streamlog credentials", daemon=True).start()
-    except RuntimeError:  # Python 3.12 starts none at its exit
+    except RuntimeError:  # Python 3.12 starts no threads while it exits.
         run()
     return await asyncio.wrap_future(outcome)

@@ -230,7 +230,7 @@ class Consumer(GroupCalls):
         self._source = RecordSource(self._fetcher, key_deserializer, value_deserializer)
         self._group = None
         if options is not None:
-            # Here, because consumers without a group do not need it.
+            # This import is late because only consumer groups need it.
             from streamlog.client.groups.consumer_group import ConsumerGroup
 
             self._group = ConsumerGroup(
@@ -309,8 +309,8 @@ class Consumer(GroupCalls):
         """
         lease = self.lease
         if lease is not None:
-            # Within a decoded batch this is what `async for` does: the record in hand is the one
-            # that was taken last, and nothing else has to be noted.
+            # Within a decoded batch, do what `async for` does. The record in hand is the last one
+            # taken, so nothing else needs to be recorded.
             self._check_usable()
             if asyncio.get_running_loop().time() < lease.until_s:
                 record = self._source.one_more()
@@ -361,7 +361,7 @@ class Consumer(GroupCalls):
             try:
                 batch = self._source.take(left)
             except RecordUndecodable:
-                break  # The next call meets it again.
+                break  # The next call raises it.
             except ClientError as error:
                 self._fetcher.tell(error)
                 break
@@ -415,7 +415,7 @@ class Consumer(GroupCalls):
             now_s = asyncio.get_running_loop().time
             for record in records:
                 if now_s() >= lease.until_s:
-                    # This process stood still: somebody else may have the partition.
+                    # The session has lapsed, so another member may own the partition.
                     self.take_back(record)
                     break
                 yield record
@@ -475,7 +475,7 @@ class Consumer(GroupCalls):
                     await self._prepare()
                     taken = take()
         except TimeoutError:
-            pass  # none came
+            pass  # No record arrived.
         finally:
             if self._group is not None:
                 self._group.progress.waits(-1)

@@ -225,7 +225,7 @@ class FetchStream:
     def _take(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
         key = (response.topic_id, response.partition)
         state = self._states.get(key)
-        is_redirect = bool(response.follower_address)  # It holds for any position.
+        is_redirect = bool(response.follower_address)  # A redirect applies to any position.
         if (
             call.lost
             or not state

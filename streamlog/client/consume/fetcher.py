@@ -111,7 +111,7 @@ class Fetcher:
             await stream.close()
         await self._tasks.close()
 
-    # What is fetched.
+    # Choosing partitions.
 
     @property
     def partitions(self) -> list[TopicPartition]:
@@ -171,7 +171,7 @@ class Fetcher:
             state.paused = False
             self._route(state)
 
-    # What came.
+    # Taking batches.
 
     def current(self) -> tuple[PartitionFetch, RecordBatch] | None:
         """Return the next batch, or None. The same batch is returned until `taken` is called.

@@ -132,7 +132,7 @@ class Placement:
         self._paused = {pair: None for pair in self._paused if pair in assigned}
         self._try_again()
 
-    # What a group gives and takes.
+    # Changes by the consumer group.
 
     def expect(self, pair: TopicPartition, told: GroupStart) -> None:
         """Add a held partition, which starts where the consumer group says once it is released."""
@@ -191,7 +191,7 @@ class Placement:
             if pair not in self._held and (start != "committed" or self.recall is not None)
         ]
 
-    # What the application asks for.
+    # Changes by the application.
 
     def pause(self, pair: TopicPartition) -> None:
         """Pause a partition. Raises ValueError if it is not assigned."""
@@ -278,7 +278,7 @@ class Placement:
                     continue
                 now = self._wanted.get(pair)
                 if now is None:
-                    continue  # It was taken away meanwhile.
+                    continue  # The partition was removed meanwhile.
                 del self._wanted[pair]
                 offset = now if isinstance(now, int) else offsets[pair]
                 paused = pair in self._paused or pair in self._held
@@ -302,7 +302,7 @@ class Placement:
             and (start != "earliest" or pair in self._lost)
         }
         if fresh and self.keep is not None:
-            self._wanted.update(fresh)  # Whoever places it meanwhile must not ask the policy anew.
+            self._wanted.update(fresh)  # A concurrent `place` must not apply the policy again.
             await self.keep(fresh)
 
     async def _starts(

@@ -163,7 +163,7 @@ class PositionCalls:
         if self._group is None or not self._group.is_member:
             await self._placement.place_allowed()
             if self._placement.fetcher.state_of(pair) is None:
-                await self._placement.place()  # raises why not
+                await self._placement.place()  # This raises the reason why it has no position.
         else:
             await self._group.placed(pair)
         position = self._placement.state_of(pair).position

@@ -116,7 +116,7 @@ class RecordSource:
             pair = TopicPartition(batch.topic, batch.partition)
             self.gate.settled(pair, batch.records[-left - 1].offset)
 
-    # Where an iteration is.
+    # The state of the current iteration.
 
     def position_of(self, pair: TopicPartition) -> int | None:
         """Return the offset after the last record returned, or None if it is not being read."""
@@ -232,7 +232,7 @@ class RecordSource:
         records: list[ConsumerRecord] = []
         try:
             for record in batch.records:
-                records.append(self.deserialize(record))  # noqa: PERF401 - as far as it goes
+                records.append(self.deserialize(record))  # noqa: PERF401 - keeps partial results
         except RecordUndecodable:
             if not self._keep(batch, len(records)).records:
                 raise

@@ -228,6 +228,6 @@ def _by_pair(
 def _position(at: object) -> OffsetAndMetadata:
     if not isinstance(at, tuple):
         return OffsetAndMetadata(offset_number(at))
-    offset, metadata = OffsetAndMetadata(*at[:2])  # Kafka's clients have an epoch behind these.
+    offset, metadata = OffsetAndMetadata(*at[:2])  # Kafka's clients add an epoch as a third field.
     check_text(metadata=metadata or "")
     return OffsetAndMetadata(offset_number(offset), metadata or "")

@@ -65,7 +65,7 @@ class Committing:
         self._refused: dict[TopicPartition, None] = {}
         """The partitions whose background commits were refused since this was last cleared."""
 
-    # By the application.
+    # Commits by the application.
 
     async def commit(self, offsets: Offsets | None) -> None:
         """Commit, and wait for the answer.
@@ -148,7 +148,7 @@ class Committing:
                 )
         return dict(offsets)
 
-    # By itself.
+    # Automatic commits.
 
     async def keep(self, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit the start offsets of partitions, and wait for the answer, ignoring errors."""
@@ -158,7 +158,7 @@ class Committing:
             if self._id_of(pair) is not None
         }
         if not chosen:
-            return  # They were taken away meanwhile.
+            return  # The partitions were revoked meanwhile.
         tell, answered = self._teller(chosen, None), asyncio.Event()
 
         def told(error: ClientError | None) -> None:
@@ -170,7 +170,7 @@ class Committing:
             async with asyncio.timeout(self._metadata.policy.total_timeout_ms / 1_000):
                 await answered.wait()
         except (ClientError, TimeoutError):
-            pass  # They are read all the same, and committed with what is done next.
+            pass  # Read them anyway. The next commit covers them.
 
     async def now_and_then(self, interval_ms: int) -> None:
         """Commit what is done at every interval, until cancelled."""
@@ -188,7 +188,7 @@ class Committing:
         try:
             self._add(chosen, self._teller(chosen, None), merges=True, says=False)
         except ClientError:
-            return  # Too many wait already; the next round has newer offsets.
+            return  # Too many commits are pending. The next round has newer offsets.
 
     async def finish(self, pairs: Sequence[TopicPartition], until_ms: float) -> None:
         """Make a last automatic commit of these partitions, if automatic commits are on.
@@ -206,10 +206,10 @@ class Committing:
                     await self.no_commit_of(pairs)
                     if self._refused.keys().isdisjoint(pairs):
                         break
-                    # One that was lost must not cost the others their offsets.
+                    # Retry without the lost partitions, so that the others are committed.
                     pairs = [pair for pair in pairs if pair not in self._refused]
         except TimeoutError:
-            pass  # The next owner gets again what was not committed.
+            pass  # The next owner reads the uncommitted records again.
 
     async def no_commit_of(self, pairs: Sequence[TopicPartition]) -> None:
         """Wait until these partitions have no pending commit."""
@@ -218,7 +218,7 @@ class Committing:
             self._answered.clear()
             await self._answered.wait()
 
-    # Without being a member.
+    # Commits of a non-member.
 
     def stay_alone(self) -> None:
         """Become a non-member, because the application assigned or committed without joining."""
@@ -247,7 +247,7 @@ class Committing:
                     else:
                         self._commits.answered(commit.sequence, error)
 
-    # To the coordinator.
+    # Queueing commits.
 
     def _add(
         self,

@@ -120,7 +120,7 @@ class ConsumerGroup:
                 " positions, make one with a group, and without topics and pattern"
             )
         if self.committing.is_alone and self._options.auto_commit_ms is not None:
-            self.committing.commit_done(self.committing.pairs)  # Some may go.
+            self.committing.commit_done(self.committing.pairs)  # The new assignment may drop some.
         self.committing.stay_alone()
 
     async def subscribe(self, subscription: Subscription) -> None:
@@ -151,12 +151,12 @@ class ConsumerGroup:
                 async with asyncio.timeout(None) as self._parting:
                     await self._part(leave=leave)
         except TimeoutError:
-            pass  # Nobody is left who would do it.
+            pass  # A task has died, so the shutdown cannot finish.
         finally:
             self._stream.stop()
             await self._tasks.close()
             self._commits.close()
-            # By the last callbacks: no call is left to raise it.
+            # No read is left that could raise the errors of the last callbacks.
             for raised in self._rebalancer.raised:
                 _LOG.error("callback_failed", exc_info=raised)
 
@@ -165,7 +165,7 @@ class ConsumerGroup:
             await self._rebalancer.close()
         if (self.is_member or self.committing.is_alone) and self._is_open():
             until_ms = self._clock.monotonic_ms() + CLOSE_TIMEOUT_MS
-            # Who is no member may commit what it does not read.
+            # A non-member may commit partitions that it does not read.
             pairs = dict.fromkeys([*self.committing.pairs, *self._commits.pairs])
             await self.committing.finish(list(pairs), until_ms)
         if self.is_member and leave:

@@ -118,7 +118,7 @@ class Member:
         self.rebalance_timeout_ms = self.rebalance_timeout_ms or REBALANCE_TIMEOUT_MS
         self.heartbeat_interval_ms = self.session_timeout_ms // HEARTBEATS_PER_SESSION
 
-    # Signs of life.
+    # Heartbeats.
 
     def joining(self, now_ms: float) -> None:
         """Note that a join is being sent on a new stream."""
@@ -159,7 +159,7 @@ class Member:
         self._confirmed_ms = max(self._confirmed_ms, sent_ms)
         self.lease.until_s = (self._confirmed_ms + self.session_timeout_ms) / 1_000
 
-    # What it holds.
+    # Partitions.
 
     def told(self, message: pb.MemberAssignment, now_ms: float) -> Change:
         """Apply a whole assignment from the coordinator, and return what has changed."""
@@ -175,7 +175,7 @@ class Member:
         assigned: list[Hold] = []
         for grant in message.assigned:
             if not grant.topic:
-                continue  # It is being deleted: nobody can say its name any more.
+                continue  # The topic is being deleted, so it has no name any more.
             key = (grant.topic_id, grant.partition)
             known = before.get(key)
             if known is None or known.revoking or known.grant_epoch != grant.grant_epoch:

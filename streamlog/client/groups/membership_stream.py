@@ -230,14 +230,14 @@ class MembershipStream:
                 self._member.confirmed(response.heartbeat.sequence)
                 if response.heartbeat.sequence == call.subscribing:
                     self._subscribed()
-                self._fetcher.wake()  # Records may be handed out again, if they might not.
+                self._fetcher.wake()  # A member that was fenced may return records again.
                 self._wake.set()
             case "commit":
                 self._committed(call, response.commit)
             case "error":
                 self._answered_with(call, from_wire(response.error))
             case None:
-                pass  # A newer node's: it says nothing that this client has to know.
+                pass  # Ignore a kind of message that only newer nodes know.
 
     def _told(self, call: _Call, assignment: pb.MemberAssignment) -> None:
         first = not self._member.joined
@@ -329,7 +329,7 @@ class MembershipStream:
             self._alone_since_ms = now_ms
             self._rebalancer.unreachable(error)
         if joined and error.reason == Reason.NOT_LEADER.name:
-            return 0.0  # It said who does.
+            return 0.0  # The error named the new coordinator.
         return max(self._backoff.next_ms(), error.retry_after_ms)
 
     def _begin_anew(self, error: ClientError) -> None:
@@ -366,7 +366,8 @@ class MembershipStream:
     def _refused(self, error: ClientError) -> float | None:
         if self._waits(error):
             return 0.0
-        # A later join that is denied ends the stream; the next one shows whether the old is allowed.
+        # A denied change of subscription ends the stream. The next stream shows whether the old
+        # subscription is still allowed.
         is_of_wanted = self._wanted is not None and (
             self._wanted[0] is self._joined_with or isinstance(error, PermissionDenied)
         )
@@ -375,7 +376,7 @@ class MembershipStream:
             return 0.0
         is_unknown = error.reason == Reason.UNKNOWN_TOPIC.name
         if is_unknown and self._refused_for_ms() < self._policy.unknown_topic_wait_ms:
-            # It may be so new that the coordinator has not heard of it.
+            # The coordinator may not know a very new topic yet.
             return self._backoff.next_ms()
         self._give_up(error)
         return None

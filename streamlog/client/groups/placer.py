@@ -59,12 +59,12 @@ class Placer:
         try:
             known = await self._metadata.topic(name)
             if known.topic_id not in topic_ids.values():
-                await self._metadata.refresh()  # It was deleted, and made anew.
+                await self._metadata.refresh()  # The topic was recreated.
             await self._placement.place(topic_ids)
         except ValueError:
             pass  # The nodes that were asked do not know all of its partitions yet.
         except TopicUnknown:
-            pass  # Nor the topic; or it was deleted, and the group will say so.
+            pass  # The topic is too new, or it was deleted and the coordinator will revoke it.
         except ClientError as error:
             if not error.retriable:
                 for pair in topic_ids:

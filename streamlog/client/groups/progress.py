@@ -81,7 +81,7 @@ class Progress:
         self.advanced = asyncio.Event()
         """Is set when the application may have finished its records in hand."""
 
-    # What RecordSource tells: it is a Gate.
+    # The `Gate` interface, which `RecordSource` calls.
 
     def is_open(self) -> bool:
         """Return whether records may be returned now."""
@@ -99,7 +99,7 @@ class Progress:
         if course is not None and pair in self._in_hand and not self._was_said(pair):
             course.done = in_hand_from
 
-    # What the consumer tells.
+    # Events from the consumer.
 
     def begin(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
         """Start a partition at an offset, given its committed offset.
@@ -282,7 +282,8 @@ class Progress:
         if not course.on_the_way:
             course.floor = NOWHERE
         if maybe and handed is not None:
-            # What is done meanwhile must not put it back; what is handed out by now may follow.
+            # The commit may have been stored. Block automatic commits below it, but allow one that
+            # covers the records returned so far.
             course.floor = max(course.floor, min(sent.offset, handed) - 1)
         if not stored:
             return
@@ -290,7 +291,7 @@ class Progress:
         if not sent.by_application or handed is None or self._courses.get(pair) is not course:
             return
         if (course.turns, self.handed(pair)) != (sent.turns, handed):
-            return  # It went on meanwhile.
+            return  # The application has read on meanwhile.
         course.done, course.said_at = min(sent.offset, handed), handed
         self._moved.pop(pair, None)
         if pair in self._in_hand:

@@ -74,7 +74,7 @@ class Rebalancer:
         self._commits, self._committing, self._clock = commits, committing, clock
         self._lost: list[TopicPartition] = []
         self._new: dict[PartitionId, Hold] = {}
-        self._wake = progress.advanced  # A revocation waits for that as well.
+        self._wake = progress.advanced  # Revocations also wait for this event.
         self._one_at_a_time = asyncio.Lock()
         self._task: asyncio.Task[Any] | None = None
         self._closing = False
@@ -155,7 +155,7 @@ class Rebalancer:
             elif holds:
                 await self._tell_revoked(_pairs(holds), None)
 
-    # One thing after the other.
+    # The steps, which run one at a time.
 
     async def _step(self) -> bool:
         """Do the next pending step, and return False if there is none."""

@@ -321,7 +321,7 @@ class Worker:
             if offsets:
                 await self._consumer.commit(offsets)
         except ClientError as error:
-            # Its next owner begins at what was committed before: records are handled again.
+            # The next owner starts at the previous commit, and handles these records again.
             _tell_of(error)
         finally:
             self.lost(partitions)
@@ -363,7 +363,7 @@ class Worker:
                 await self._until(lambda: self._max_in_flight - self._open >= least)
                 room = self._max_in_flight - self._open
                 taken = await self._consumer.getmany(max_records=room, timeout_ms=WAIT_MS)
-                # All of them are known as taken before a `key` function may raise.
+                # Register all records before a `key` function can raise.
                 jobs = [job for pair, records in taken.items() for job in self._take(pair, records)]
                 lane_of = self._lane_of if self._dead_letters is None else self._lane_if_any
                 self._accept([(lane_of(job), job) for job in jobs])
@@ -375,13 +375,13 @@ class Worker:
     def _take(self, pair: TopicPartition, records: Sequence[ConsumerRecord]) -> list[_Job]:
         share = self._shares.get(pair)
         if share is None or records[0].offset < share.progress.next_offset:
-            # Given anew, or somebody moved its position back.
+            # The partition is newly assigned, or its position was moved back.
             if share is not None:
                 self.lost([pair])
             share = self._shares[pair] = _Share(pair)
         jobs = [_Job(share, record, share.progress.take(record.offset)) for record in records]
         if self._ending or share.leaving.is_set():
-            return []  # Whoever reads on after this one begins there.
+            return []  # The next reader starts at these records.
         if share.progress.window >= self._max_in_flight and not share.is_paused:
             share.is_paused = True
             self._consumer.pause(pair)
@@ -439,7 +439,7 @@ class Worker:
                     self._changed.set()
                 if is_done:
                     self._done(share, job.taken)
-                # A handler that never waits must not keep the loop from everybody else.
+                # A handler that never awaits must not starve the event loop.
                 await asyncio.sleep(0)
         except BaseException as raised:
             self._fail_unless_cancelled(raised)
@@ -471,7 +471,7 @@ class Worker:
             attempts += 1
             try:
                 waits = self._handler(job.record)
-                if waits is not None:  # A plain function is through.
+                if waits is not None:  # A plain function has already finished.
                     await waits
                 return True
             except BaseException as raised:
@@ -537,7 +537,7 @@ class Worker:
             except ClientClosed:
                 self.stop()
                 return
-            except ClientError as error:  # Too many wait: these go with the next ones.
+            except ClientError as error:  # Too many commits are pending, so retry with the next.
                 _tell_of(error)
                 self._moved = moved | self._moved
 
@@ -573,7 +573,7 @@ class Worker:
                 if share.is_paused:
                     self._consumer.resume(share.pair)
         except ClientClosed:
-            pass  # It told `revoked` before.
+            pass  # The consumer has already called `revoked`.
         except ClientError as error:
             if self._failure is None:
                 self._failure = error

@@ -86,7 +86,7 @@ class DeadLetters:
             except Exception as failure:
                 failure.add_note(f"met while {place} was stored in {self.topic} as a dead letter")
                 if not isinstance(failure, ClientError) or failure.fatal:
-                    raise  # A header is out of its bounds, say.
+                    raise  # For example, a header exceeds its limit.
                 if isinstance(failure, RecordRejected) or is_denial(failure):
                     raise
                 _LOG.warning("dead_letter_failed", extra={**values, "error": str(failure)})

@@ -76,7 +76,7 @@ class KeyLanes(Generic[WorkT]):
         ready, self._ready = self._ready, deque()
         for key, work in ready:
             if unwanted(work):
-                self.release(key)  # The next of its key has its place.
+                self.release(key)  # The next record of its key becomes ready.
             else:
                 self._ready.append((key, work))
                 self._queued += 1

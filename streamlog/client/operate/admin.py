@@ -794,7 +794,7 @@ class Admin(
             TopicUnknown: The topic does not exist.
         """
         if topic:
-            with suppress(PermissionDenied):  # it only tells a misspelt name
+            with suppress(PermissionDenied):  # This call only detects a misspelt name.
                 await self.describe_topic(topic)
         live = [node for node in (await self.describe_cluster()).nodes if node.live]
         answers = await asyncio.gather(

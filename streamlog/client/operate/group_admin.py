@@ -57,7 +57,7 @@ class GroupOperations:
     _lookup: OffsetLookup
     _coordinators: CoordinatorCalls
 
-    # What there is.
+    # Descriptions.
 
     async def list_groups(self) -> list[GroupListing]:
         """List the consumer groups.
@@ -89,7 +89,7 @@ class GroupOperations:
             assert isinstance(answer, list)
             for each in answer:
                 known = found.get(each.name)
-                # While a coordinator moves two nodes may tell of it: the newer one knows more.
+                # While a coordinator moves, two nodes may report the group. Prefer the newer epoch.
                 if known is None or each.epoch >= known.epoch:
                     found[each.name] = each
         return [found[name] for name in sorted(found)]
@@ -168,7 +168,7 @@ class GroupOperations:
         found = {names.pair(each): view(CommittedOffset, each) for each in offsets}
         return {pair: found[pair] for pair in sorted(found)}
 
-    # What operators do.
+    # Changes.
 
     async def reset_group_offsets(
         self, name: str, offsets: Mapping[tuple[str, int], int], *, create: bool = False
@@ -342,7 +342,7 @@ class GroupOperations:
             try:
                 ids |= await self._metadata.partition_ids(asked)
             except (TopicUnknown, PermissionDenied, ValueError):
-                continue  # It is deleted, too new for this node, or not for this user.
+                continue  # The topic is deleted, too new for this node, or denied to this user.
             except ClientError as error:
                 if not error.retriable:
                     raise

@@ -138,7 +138,7 @@ class MetricOperations:
 
         async def ask(address: str, node_id: int) -> None:
             try:
-                async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # a login included
+                async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # This includes a login.
                     answers[node_id] = await self._metadata.connections.to(address).unary(
                         f"{ADMIN_SERVICE}GetMetricHistory",
                         request,

@@ -38,7 +38,7 @@ async def offsets_at(
             return {pair: end for pair, (_, end) in bounds.items()}
         case "time":
             found = await admin.list_offsets(list(bounds), place.number)
-            # What came since the ends were asked for does not count.
+            # Ignore records that arrived after the ends were looked up.
             return {pair: clipped(at.offset, bounds[pair]) for pair, at in found.items()}
         case "last":
             parts = {TopicPartition(*pair): each for pair, each in bounds.items()}

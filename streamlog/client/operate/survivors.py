@@ -97,7 +97,7 @@ async def find_survivors(
         if answer is None:
             silent.append(node.node_id)
         elif isinstance(answer, str):
-            # Most nodes have no replica of it, and nobody thinks they have.
+            # Report members only. Other nodes are not expected to have a replica.
             unfit += [(node.node_id, answer)] if node.node_id in members else []
         else:
             others.append(answer)

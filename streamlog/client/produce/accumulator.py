@@ -113,7 +113,7 @@ class Accumulator:
         self._lingering.pop(queue, None)
         if batch is None:
             return
-        if not batch.count:  # opened, but the record did not get in
+        if not batch.count:  # The batch was opened, but its record was refused.
             self.release(batch)
             return
         queue.waiting.append(batch)
@@ -123,7 +123,7 @@ class Accumulator:
         """Reserve memory for a complete batch built elsewhere, and queue it. Raises BufferFull."""
         self._reserve(batch, size_bytes)
         self._unresolved[batch] = None
-        self.seal(batch.queue)  # records sent before it stay before it
+        self.seal(batch.queue)  # Earlier records must be sent first.
         batch.queue.waiting.append(batch)
         self._on_sealed(batch.queue)
 
@@ -176,7 +176,7 @@ class Accumulator:
         return min(self.batch_bytes, queue.content_bytes_max)
 
     def _reserve(self, batch: Batch, step_bytes: int) -> None:
-        # Sealing a batch without records gives its memory back: the next one takes it again.
+        # Sealing an empty batch returns its memory, so the next attempt needs that again.
         wanted_bytes = step_bytes if batch.count else step_bytes + batch.reserved_bytes
         self._check_room(step_bytes, wanted_bytes)
         self.reserved_bytes += step_bytes
@@ -191,7 +191,7 @@ class Accumulator:
             if wanted_bytes > self.buffer_bytes:
                 message = f"a record of {wanted_bytes} bytes; buffer_bytes is {self.buffer_bytes}"
                 raise ValueError(message)
-            while self._lingering:  # what is full of open batches must be sent
+            while self._lingering:  # Open batches must be sent to free their memory.
                 self._end_linger(next(iter(self._lingering)))
             self._wanted_bytes = max(wanted_bytes, STEP_BYTES_MAX)
             raise BufferFull(

@@ -76,7 +76,7 @@ class Handover:
             self._runs = True
             self._call_soon(self._start)
 
-    # In the loop's thread.
+    # The following methods run in the loop's thread.
 
     async def flush(self) -> None:
         """Wait until all earlier records are acknowledged. Raises RecordsLost."""
@@ -135,7 +135,7 @@ class Handover:
                 send, on_delivery = self._taken[0]
                 try:
                     await self._hand(send)
-                except Exception as error:  # a serializer's, say, or a value of a wrong type
+                except Exception as error:  # For example, a serializer failed.
                     self._refuse(as_client_error(error), on_delivery)
                 self._taken.popleft()
             await asyncio.sleep(0)

@@ -256,7 +256,7 @@ class PartitionQueue:
     def _unbind_certain(self, order: list[Batch]) -> None:
         """Remove the sequence numbers of all batches after the last one that may be stored."""
         if self.waiting and self.waiting[0].base_sequence != UNBOUND:
-            return  # one that may have been stored stands behind them
+            return  # A batch that may have been stored comes after them.
         keep = 0
         for index, batch in enumerate(order):
             if batch.indefinite:

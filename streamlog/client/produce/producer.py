@@ -264,7 +264,7 @@ class Producer:
                 async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
                     await self._acknowledged()
         except TimeoutError:
-            pass  # those fail as closed
+            pass  # The remaining records fail with ClientClosed.
         finally:
             self._accumulator.close()
             await self._topics.close(closed("producer"))
@@ -511,7 +511,7 @@ class Producer:
                 stop = index + YIELD_EVERY_RECORDS - 1 - count % YIELD_EVERY_RECORDS
                 end = writer.send_run(records, index, stop)
                 count += end - index
-                # Where no run begins, the next records are likely to be of the same kind.
+                # After the codec declines a record, it will probably decline the next ones too.
                 index = end + (1 if end > index else SINGLE_RECORDS)
                 yield from records[end:index]
 
@@ -682,7 +682,7 @@ class Producer:
         """Return the writer of a topic, or None if its metadata is not loaded."""
         try:
             return self._writers.get(topic)
-        except TypeError:  # a list, say: where unknown topics wait it is named
+        except TypeError:  # The name is unhashable. `_unloaded_topic` reports that clearly.
             return None
 
     async def _writer_in_time(self, topic: str) -> TopicWriter | UnloadedTopic:
@@ -816,7 +816,7 @@ def _deliver(
         return  # the caller was cancelled
     if error is not None:
         refused = error.__cause__ if isinstance(error, RecordRejected) else None
-        future.set_exception(refused or error)  # as the call would have raised it
+        future.set_exception(refused or error)  # Raise an argument's original error.
     else:
         assert metadata is not None
         future.set_result(metadata)

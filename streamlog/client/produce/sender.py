@@ -251,7 +251,7 @@ class Sender:
         else:
             error = naming_topic(from_wire(result.error), queue.topic)
             if error.reason == Reason.DUPLICATE_SEQUENCE.name:
-                # Older than the window of five: stored long ago, at a place nobody remembers.
+                # The batch is older than the leader's window of five, so its offset is unknown.
                 self._resolve(batch, -1)
                 due = queue.on_stored(batch)
             else:
@@ -310,7 +310,7 @@ class Sender:
         identity = queue.identity and queue.identity._replace(producer_epoch=0)
         lost = queue.recover()
         if queue.identity is None and identity is not None and self._identity == identity:
-            self._identity = None  # nobody begins under an id that lost a batch
+            self._identity = None  # No partition may start under an id that lost a batch.
         for batch, error in lost:
             self._resolve(batch, error=error)
         if not queue.waiting:
@@ -369,13 +369,13 @@ class Sender:
                 waiting_for_leader = True
         for stream in list(self._streams.values()):
             for queue in stream.take_unsent():
-                self.pump(queue)  # perhaps to another leader than the one that does not answer
+                self.pump(queue)  # The leader may have changed.
         leaderless, self._leaderless = list(self._leaderless), {}
         for queue in leaderless:
             error = self._metadata.topic_error(queue.topic)
             if error is not None and not error.retriable:
                 self._check_unknown(queue, error)
-            self.pump(queue)  # comes back to the leaderless if there still is none
+            self.pump(queue)  # If there is still no leader, the partition is queued again.
         if waiting_for_leader:
             self._metadata.request_refresh()
 

@@ -225,7 +225,7 @@ class TopicWriter:
                 if not self._accumulator.extend(batch, size_bytes):
                     self._accumulator.seal(queue)
                     if key is None and partition is None:
-                        queue = self._sticky  # records without a key go on elsewhere
+                        queue = self._sticky  # Records without a key may have a new partition now.
                     continue
             break
         stamp_ms = batch.default_timestamp_ms if timestamp_ms is None else timestamp_ms
@@ -237,7 +237,7 @@ class TopicWriter:
             batch.deliveries.append((index, stamp_ms, on_delivery))
         batch.content += encoded
         batch.count = index + 1
-        if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() costs a call a record
+        if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() is slower
             batch.max_timestamp_ms = stamp_ms
 
     def send_marked(self, record: MarkedRecord) -> None:
@@ -264,7 +264,7 @@ class TopicWriter:
         """
         if compiled.codec is None or get_ident() != self._home.thread:
             return start
-        # An application's partitioner is asked once for a record, and may do anything.
+        # A custom partitioner must be called once per record, and may have side effects.
         keyed = self._keyed if self._partitioner is crc32 else ()
         now_ms = self._accumulator.clock.wall_ms()
         return compiled.codec.append_records(

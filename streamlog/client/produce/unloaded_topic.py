@@ -139,7 +139,7 @@ class UnloadedTopic:
             partition=partition,
             on_delivery=on_delivery,
         )
-        if self._is_over:  # the caller found it before, and waited for room
+        if self._is_over:  # Loading ended while the caller waited for room.
             self._place_of(self.name).send_nowait(**send.keywords)
             return
         self._hold(size_bytes, send, on_delivery)
@@ -220,7 +220,7 @@ class UnloadedTopic:
             self._accumulator.since_ms = waiting.since_ms
             try:
                 waiting.send(writer)
-            except Exception as error:  # the partitioner's, or of an argument
+            except Exception as error:  # The partitioner failed, or an argument is invalid.
                 waiting.fail(as_client_error(error))
             finally:
                 self._accumulator.since_ms = None

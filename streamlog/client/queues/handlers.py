@@ -244,7 +244,7 @@ class Handlers:
         task = asyncio.current_task()
         assert task is not None
         keeping: list[asyncio.Task[None]] = []
-        # Most handlers are done before that, and cost no second task.
+        # Most handlers finish before the first lease renewal, and need no second task.
         timer = self._loop.call_at(
             message.leased_at_s + message.lease_ms / 3_000,
             lambda: keeping.append(self._start(self._keep_lease(message))),

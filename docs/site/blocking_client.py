@@ -1,7 +1,8 @@
-"""A Griffe extension that shows the real signatures of the blocking client.
+"""A Griffe extension that shows the real signatures and docstrings of the blocking client.
 
 `streamlog.client.sync` wraps most methods of the asyncio client at run time. Griffe reads only the
-source, so it would show those methods as attributes, or with `*args, **kwargs`.
+source, so it would show those methods as attributes, or with `*args, **kwargs`. It would also miss
+the docstrings that the blocking client derives from the asyncio client.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from streamlog.client import sync
 
 
 class BlockingClient(griffe.Extension):
-    """Gives each wrapper the parameters and the summary of the method that it wraps."""
+    """Gives each wrapper the parameters of the method that it wraps, and its derived docstring."""
 
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
         """Complete the blocking classes after the whole package has been read."""
@@ -23,9 +24,13 @@ class BlockingClient(griffe.Extension):
             return
         for name in sync.__all__:
             documented = pkg[f"client.sync.{name}"]
+            _use_docstring(documented, getattr(sync, name))
             for method, wrapper in vars(getattr(sync, name)).items():
                 wrapped = inspect.unwrap(wrapper)
-                if not inspect.isfunction(wrapped) or wrapped.__module__ == sync.__name__:
+                if not inspect.isfunction(wrapped):
+                    continue
+                if wrapped.__module__ == sync.__name__:
+                    _use_docstring(documented.members[method], wrapper)
                     continue
                 module = wrapped.__module__.removeprefix("streamlog.")
                 original = pkg[f"{module}.{wrapped.__qualname__}"]
@@ -36,9 +41,18 @@ class BlockingClient(griffe.Extension):
                     returns=written.returns if written.is_function else original.returns,
                     lineno=written.lineno,
                 )
-                if method != "__init__":
-                    summary = (inspect.getdoc(wrapped) or "").partition("\n\n")[0]
-                    link = f"[`{name}.{method}`][streamlog.client.{name}.{method}]"
-                    text = f"{summary}\n\nThe asyncio client's {link} has the details."
-                    function.docstring = griffe.Docstring(text, parent=function)
                 documented.set_member(method, function)
+                if method != "__init__":
+                    _use_docstring(function, wrapper)
+
+
+def _use_docstring(documented: Any, runtime: object) -> None:
+    """Replace the docstring that Griffe has read with the one that `help()` shows."""
+    if runtime.__doc__:
+        model = documented.module.docstring
+        documented.docstring = griffe.Docstring(
+            runtime.__doc__,
+            parent=documented,
+            parser=model.parser,
+            parser_options=model.parser_options,
+        )

@@ -133,7 +133,9 @@ def check_text(**texts: object) -> None:
         if not isinstance(text, str):
             raise TypeError(f"{name} is {text!r}, of type {type(text).__name__}; give a str")
         if not is_text(text):
-            raise ValueError(f"{name} is {text!r}, which is no text: it has half a character")
+            raise ValueError(
+                f"{name} is {text!r}, which has a lone surrogate and is not valid text"
+            )
 
 
 def check_functions(*, coroutines: bool = False, **functions: object) -> None:

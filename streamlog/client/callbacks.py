@@ -68,7 +68,7 @@ def own_error(error: BaseException) -> Exception | None:
     task = asyncio.current_task()
     if not isinstance(error, asyncio.CancelledError) or (task is not None and task.cancelling()):
         return None
-    failure = ClientError("a function of the application was cancelled from within")
+    failure = ClientError("a callback or handler raised CancelledError by itself")
     failure.__cause__ = error
     return failure
 

@@ -309,7 +309,7 @@ class Client(ScheduleOperations):
 
     def _reading(self, wanted: Range | list[Split], options: dict[str, Any]) -> Reading:
         if "group" in options:
-            raise ValueError("a reading has no group, and commits nothing; make a consumer instead")
+            raise ValueError("read() takes no group and commits nothing; use a consumer instead")
         return Reading(
             wanted,
             lambda: self.consumer(**options),

@@ -232,7 +232,7 @@ class RecordUndecodable(ClientError):
         self.topic, self.partition, self.offset = topic, partition, offset
         super().__init__(
             f"the {part} of {topic}/{partition} at offset {offset} could not be deserialized;"
-            f" seek to {offset + 1} to pass over it",
+            f" seek to {offset + 1} to skip it",
             code=INVALID_ARGUMENT,
         )
 

@@ -49,7 +49,7 @@ def losses(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
     known, there = _by_partition(position), _by_partition(logs)
     topics = {key[:2] for key in known}
     found = [
-        f"{read.topic}/{read.partition} was deleted, is of another cluster, or is named no more"
+        f"{read.topic}/{read.partition} was deleted, is in another cluster, or is not selected now"
         for key, read in known.items()
         if key not in there
     ]

@@ -86,7 +86,7 @@ class Range:
             re.compile(self.pattern)
         except re.error as error:
             raise ValueError(
-                f"pattern {self.pattern!r} is no regular expression: {error}"
+                f"pattern {self.pattern!r} is not a regular expression: {error}"
             ) from None
         for name in ("start", "end"):
             place = getattr(self, name)
@@ -97,7 +97,7 @@ class Range:
             elif place not in ("earliest", "latest", "now"):
                 raise ValueError(
                     f"{name} is {place!r}; allowed are 'earliest', 'now', an offset, a datetime with"
-                    " a time zone and a timedelta (so long ago)"
+                    " a time zone and a timedelta (time before now)"
                 )
 
 

@@ -86,7 +86,7 @@ class Security:
         if self.user and not (self.password or self.password_file):
             raise ValueError(f"user {self.user!r} needs a password_file; a token needs no user")
         if not self.user and (self.password or self.password_file):
-            raise ValueError(f"{secrets[0]} is given without a user; say whose it is")
+            raise ValueError(f"{secrets[0]} is given without a user; give user too")
 
     def _check_each(self) -> None:
         for name in FILES:
@@ -94,7 +94,7 @@ class Security:
             if not isinstance(path, str | os.PathLike | None):
                 raise TypeError(f"{name} is of type {type(path).__name__}; give a path")
             if path == "" or re.match(r"\s*-----BEGIN|slk_\w{40}|eyJ[\w-]+\.eyJ", str(path)):
-                raise ValueError(f"{name} is no path; give that of a file, not its content")
+                raise ValueError(f"{name} is not a path; give the file's path, not its content")
         if not isinstance(self.tls, bool | None):
             raise TypeError(f"tls is {self.tls!r}; give True or False")
         check_text(user="" if self.user is None else self.user, mechanism=self.mechanism)
@@ -160,7 +160,7 @@ def checked_token(name: str, value: object) -> str:
         raise TypeError(f"{name} is of type {type(value).__name__}; give a str")
     if not _TOKEN.fullmatch(value.strip()):
         raise ValueError(
-            f"{name} is no API key or JWT: give one word of 1 to {TOKEN_CHARACTERS_MAX:,} ASCII"
-            " characters, without 'Bearer'"
+            f"{name} is not an API key or a JWT: give one word of 1 to {TOKEN_CHARACTERS_MAX:,}"
+            " ASCII characters, without 'Bearer'"
         )
     return value.strip()

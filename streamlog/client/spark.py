@@ -62,7 +62,7 @@ _SECURITY: Final = {
     "passwordFile": "password_file",
     "tokenFile": "token_file",
 }
-_WAY_OUT: Final = "the option failOnDataLoss=false goes on with what is left"
+_WAY_OUT: Final = "the option failOnDataLoss=false continues with the remaining records"
 
 Offset = dict[str, Any]
 """A stream's position as Spark stores it in checkpoints. Later releases must still read it."""

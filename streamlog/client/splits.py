@@ -50,12 +50,12 @@ def divided(split: Split, max_records: int) -> list[Split]:
 def check_same_topic(split: Split, topic_id: int, cluster_id: str) -> None:
     """Raise TopicUnknown unless the split belongs to the topic with these ids."""
     if split.cluster_id != cluster_id:
-        why = f"are of cluster {split.cluster_id}, and this is cluster {cluster_id}"
+        why = f"belong to cluster {split.cluster_id}, but this is cluster {cluster_id}"
     elif split.topic_id != topic_id:
-        why = "are of a topic that was deleted, and this is a new one of its name"
+        why = "belong to a deleted topic that had the same name"
     else:
         return
-    raise rejected(Reason.UNKNOWN_TOPIC, f"the offsets to read of {split.topic} {why}")
+    raise rejected(Reason.UNKNOWN_TOPIC, f"the requested offsets of {split.topic} {why}")
 
 
 def checked_splits(splits: object) -> list[Split]:

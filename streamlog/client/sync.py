@@ -387,7 +387,7 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
 
     def _end(self, *, leave: bool, finished: bool) -> None:
         if self._calling_back == threading.get_ident():
-            raise WrongUse("the consumer is closed in one of its callbacks; do it elsewhere")
+            raise WrongUse("a consumer cannot be closed from one of its own callbacks")
         if not self._worker.is_closed:
             try:
                 self._worker.run(self._aio.end(leave=leave, finished=finished))
@@ -888,7 +888,7 @@ def _parts_of(name: str, client: object) -> tuple[LoopCalls, Any]:
     """Return the loop handle and the counterpart of a blocking object. Raises TypeError."""
     calls = getattr(client, "_worker", None)
     if not isinstance(calls, LoopCalls):
-        raise TypeError(f"{name} is {client!r}; give one of streamlog.client.sync")
+        raise TypeError(f"{name} is {client!r}; give an object from streamlog.client.sync")
     return calls, client._aio  # type: ignore[attr-defined]  # noqa: SLF001
 
 

@@ -98,7 +98,9 @@ async def test_batches_have_one_schema(bootstrap, topic):
             "late": [None] * 180 + [True],
         }
         bad = await producer.send(topic, b"plain text")
-        with pytest.raises(RecordUndecodable, match=f"{topic}/0 at offset {bad.offset} is no JSON"):
+        with pytest.raises(
+            RecordUndecodable, match=f"{topic}/0 at offset {bad.offset} is not a JSON"
+        ):
             await client.read(topic).json_schema()
         table = await client.read(topic).to_arrow("json", keep_invalid=True)
         assert table["invalid_value"].to_pylist() == [None] * 181 + [b"plain text"]
@@ -132,11 +134,11 @@ def test_a_split_whose_records_are_gone_is_an_error(client, topic):
         client.read_splits(split).to_arrow()
     rest = client.read_splits(split, below_start="earliest").to_arrow()
     assert rest["offset"].to_pylist() == offsets[2:]
-    with pytest.raises(TopicUnknown, match="are of cluster other"):
+    with pytest.raises(TopicUnknown, match="belong to cluster other"):
         client.read_splits(replace(split, cluster_id="other")).to_arrow()
     admin.delete_topic(topic)
     admin.create_topic(topic)
-    with pytest.raises(TopicUnknown, match="a new one of its name"):
+    with pytest.raises(TopicUnknown, match="had the same name"):
         client.read_splits(split).to_arrow()
 
 

@@ -308,7 +308,7 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("topic add-partitions numbers 2 -y", 1, "2 partitions are out of range: 4 to 10000"),
         ("topik", 2, "No such command 'topik'"),
         ("produce nobody", 1, "there is no topic 'nobody'"),
-        ("produce numbers -p 9", 2, "partition 9 of topic numbers; it has 0 to 2"),
+        ("produce numbers -p 9", 2, "topic numbers has partitions 0 to 2, not 9"),
         ("produce numbers -k a --key-separator b", 2, "exclude each other"),
         ("produce numbers -H plain", 2, "--header 'plain' is not NAME=VALUE"),
         ("produce numbers --file /nowhere", 2, "can not read /nowhere: No such file"),

@@ -128,7 +128,7 @@ def test_dead_letters_are_shown_chosen_and_resolved(desk):
         assert "\x1b" not in shown
     desk.refuses("dlq purge @", "3 dead letters.*needs --yes")
     desk.refuses("dlq purge @ -y --error ''", "is empty")
-    desk.refuses("dlq show @ 17", "like 0/17")
+    desk.refuses("dlq show @ 17", "such as 0/17")
     assert desk.json(f"dlq purge @ --id {id_} -y")["dead_letters"] == 1
     desk.refuses(f"dlq show @ {id_}", "has no dead letter")
     assert desk("dlq redrive @ --rate 50 -y").startswith("redrove 2 ")

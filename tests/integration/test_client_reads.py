@@ -124,7 +124,7 @@ def test_a_blocking_client_ends_whatever_fails_before(bootstrap, orders) -> None
         (("others", {"end": datetime(2026, 1, 1)}), ValueError, "no time zone"),  # noqa: DTZ001
         (("others", {"start": -5}), ValueError, "start is -5"),
         (("others", {"end": timedelta(-1)}), ValueError, "end is -1 day, 0:00:00; a time span"),
-        (("others", {"group": "readers"}), ValueError, "make a consumer instead"),
+        (("others", {"group": "readers"}), ValueError, "use a consumer instead"),
     ],
 )
 def test_what_can_not_be_read(bootstrap, orders, wanted, kind, text) -> None:

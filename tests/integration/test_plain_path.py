@@ -92,7 +92,7 @@ async def test_one_bad_record_fails_alone(cluster: LocalCluster) -> None:
     assert not results[1].HasField("error")
     assert not results[6].HasField("error")
     assert results[2].error.reason == "UNKNOWN_TOPIC"
-    assert "it has 0 to 2" in results[3].error.message
+    assert "has partitions 0 to 2" in results[3].error.message
     assert results[4].error.reason == "INVALID_TOPIC_NAME"
     assert results[5].HasField("error")
     assert "allowed are -2^62 + 1 to 2^62 - 1" in results[7].error.message

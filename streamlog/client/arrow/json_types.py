@@ -122,7 +122,7 @@ def _count(kind: pa.DataType) -> int:
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise ValueError("it has two fields of one name")
+        raise ValueError("it has two fields with the same name")
     return found
 
 

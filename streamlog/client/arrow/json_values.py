@@ -55,7 +55,7 @@ class JsonValues:
             try:
                 rewritten.append(json_types.dump(json_types.load(value), kind).encode())
             except (ValueError, RecursionError) as error:
-                invalid[row] = f"is no JSON object ({error})"
+                invalid[row] = f"is not a JSON object ({error})"
                 rewritten.append(b"{}")
         return self._bisect(pa.array(rewritten), first, invalid)
 
@@ -83,7 +83,7 @@ def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructT
             try:
                 found = json_types.type_of(json_types.load(value))
             except (ValueError, RecursionError) as error:
-                invalid[row] = f"is no JSON object ({error})"
+                invalid[row] = f"is not a JSON object ({error})"
             else:
                 known = json_types.widened(known, found)
     return known, invalid
@@ -114,7 +114,7 @@ def _parse(
     """
     texts = pc.ascii_trim(values.fill_null(b"{}").cast(pa.string()), " \t\r\n")
     if not pc.all(pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))).as_py():
-        raise pa.ArrowInvalid("a value is no object")
+        raise pa.ArrowInvalid("a value is not an object")
     lines = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), "\n")[0].as_buffer()
     table = pyarrow.json.read_json(
         pa.BufferReader(lines),

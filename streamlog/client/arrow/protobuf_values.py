@@ -40,7 +40,7 @@ class ProtobufValues:
                 if value is not None:
                     rows[row] = self._convert(self._message.FromString(value))
             except (DecodeError, ValueError) as error:
-                invalid[row] = f"is no {self._message.DESCRIPTOR.full_name} ({error})"
+                invalid[row] = f"is not a valid {self._message.DESCRIPTOR.full_name} ({error})"
         return pa.array(rows, self._type).flatten(), invalid
 
 

@@ -35,7 +35,7 @@ class InvalidValue(RecordUndecodable):
         self.problem = f"the value of {topic}/{partition} at offset {offset} {invalid[row]}"
         self.message = (
             f"{self.problem}; keep_invalid=True puts such values into the column invalid_value,"
-            " values='bytes' leaves all as they are"
+            " and values='bytes' leaves all values undecoded"
         )
         self.args = (self.message,)
 

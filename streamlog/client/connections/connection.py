@@ -118,7 +118,7 @@ class Connection:
         try:
             return response.FromString(answer)
         except DecodeError:
-            message = f"{self.address} answered {method} with bytes that are no {response.__name__}"
+            message = f"{self.address} answered {method} with an invalid {response.__name__}"
             raise DataCorrupt(message, reason=Reason.MALFORMED_MESSAGE.name) from None
 
     async def _handshake(self) -> NodeLimits:
@@ -200,5 +200,5 @@ async def received(
         return from_transport(failure, address)
     except DecodeError:
         stream.cancel()
-        why = f"sent bytes that are no {response.__name__}"
+        why = f"sent an invalid {response.__name__}"
     return ConnectionLost(f"{address} {why}", code=UNAVAILABLE, retriable=True)

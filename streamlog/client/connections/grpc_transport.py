@@ -69,7 +69,7 @@ _WRITE_CUT: Final = "Internal error from Core"
 """The text that gRPC reports instead of the status when a node refuses a stream during a write."""
 _NOT_CONNECTED: Final = "failed to connect"
 _HUNG_UP: Final = (
-    "it hung up at once, as a node does that has as many connections as it may (open.connections,"
+    "it hung up at once, like a node that has reached its connection limit (open.connections,"
     " ulimit -n)"
 )
 _HUNG_UP_ON_TLS: Final = (
@@ -81,7 +81,7 @@ _LIKELY: Final = {
     "Socket closed": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
     "Connection reset": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
     "missing selected ALPN": _KAFKA_PORT,
-    "Too many open files": "this process has as many as it may: raise ulimit -n, or share a Client",
+    "Too many open files": "this process is at its limit: raise ulimit -n, or share a Client",
 }
 """The likely cause behind each phrase in gRPC's connection errors."""
 _PERHAPS_TLS: Final = re.compile(
@@ -128,7 +128,7 @@ async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
         if task is None or task.cancelling():
             del answer
             raise cancelled.with_traceback(None) from None
-        return TransportError(_CANCELLED, "the call was given up here")
+        return TransportError(_CANCELLED, "the client cancelled the call")
 
 
 class _GrpcStream:
@@ -246,8 +246,8 @@ class _GrpcChannel:
         if not self._is_private and (authorization or method == LOGIN):
             raise TlsError(
                 FAILED_PRECONDITION,
-                "credentials go in clear text to loopback addresses only; give the cluster's CA as"
-                " ca_file, and the address of a TLS listener",
+                "without TLS, credentials are sent only to loopback addresses;"
+                " give the cluster's CA as ca_file, and the address of a TLS listener",
             )
         return (("authorization", authorization),) if authorization else None
 

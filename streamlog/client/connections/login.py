@@ -39,7 +39,7 @@ from streamlog.model.errors import DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILAB
 
 _Attempt = asyncio.Task[str | TransportError]
 """A task that returns the value of the `authorization` metadata, or the error that prevents it."""
-_GIVEN_UP: Final = "the call was given up here"
+_GIVEN_UP: Final = "the client cancelled the call"
 
 
 class _Bearer:

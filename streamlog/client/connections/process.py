@@ -136,9 +136,9 @@ def refuse_greenlets() -> None:
     """
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched("threading"):
-        name, remedy = "gevent", "monkey.patch_all(thread=False) or a worker of threads"
+        name, remedy = "gevent", "monkey.patch_all(thread=False) or a thread-based worker"
     elif eventlet is not None and eventlet.is_monkey_patched("thread"):
-        name, remedy = "eventlet", "monkey_patch(thread=False) or a worker of threads"
+        name, remedy = "eventlet", "monkey_patch(thread=False) or a thread-based worker"
     else:
         return
     raise WrongUse(f"{name} has replaced this process's threads, and gRPC needs them; use {remedy}")

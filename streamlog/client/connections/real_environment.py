@@ -62,7 +62,7 @@ def environment_of(
         files = (security.ca_file, security.cert_file, security.key_file)
         environment = real_environment(client_id, TlsFiles(*files) if security.uses_tls else None)
     elif isinstance(environment.connector, SharedChannels):
-        raise ValueError("all that a Client makes share its security; give it to the Client")
+        raise ValueError("objects of a Client share its security; pass it to the Client")
     elif security.uses_tls:
         raise ValueError("security asks for TLS, but the environment brings its own transport")
     if not (security.user or security.token or security.token_file):

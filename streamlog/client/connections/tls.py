@@ -81,7 +81,7 @@ class TlsFiles:
         cert = read_file("cert_file", self._cert) if self._cert else None
         if cert is not None and b"BEGIN CERTIFICATE" not in cert:
             raise ValueError(
-                f"cert_file {self._cert} holds no certificate in PEM; are it and key_file swapped?"
+                f"cert_file {self._cert} holds no certificate in PEM; is it swapped with key_file?"
             )
         return Pem(
             read_file("ca_file", self._ca) if self._ca else None,
@@ -105,7 +105,7 @@ class TlsFiles:
         except OSError:
             raise ValueError(
                 f"cert_file {self._cert} and key_file {self._key} are not a certificate and its key"
-                " in PEM; are they of two pairs?"
+                " in PEM; do they belong to different pairs?"
             ) from None
         # gRPC loads the key types of CAs, too, and fails only if a server asks for the certificate.
         if pem.leaf and key_types.key_type(pem.leaf) not in key_types.ISSUER_KEYS:
@@ -132,12 +132,12 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
             return ""
     except ssl.SSLCertVerificationError as error:
         if tls is None:
-            return "it speaks TLS, and the client clear text; give the cluster's CA as ca_file"
+            return "the node uses TLS, but the client does not; give the cluster's CA as ca_file"
         remedy = _REMEDIES.get(error.verify_code, "give the CA that signed it as ca_file")
         return f"its certificate is not trusted: {error.verify_message.rstrip('.')}; {remedy}"
     except ssl.SSLError as error:
         if tls and error.reason in {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}:
-            return "it speaks clear text, and the client TLS; use the address of a TLS listener"
+            return "the client uses TLS, but this port does not; use the address of a TLS listener"
         return ""
     except (OSError, ValueError):
         return ""

@@ -485,7 +485,7 @@ class Consumer(GroupCalls):
         """Raise WrongUse if an unlimited wait could never return a record."""
         if (self._group is None or not self._group.is_member) and self._placement.is_empty:
             raise WrongUse(
-                "the consumer would wait for ever: nothing is assigned to it; call assign, or"
+                "the consumer would wait forever: nothing is assigned to it; call assign, or"
                 " name a group and topics when you make it"
             )
 

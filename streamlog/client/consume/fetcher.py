@@ -219,10 +219,10 @@ class Fetcher:
         self._metadata.request_refresh()
         known = self._metadata.known_topic(state.topic)
         is_new = known is not None and known.topic_id != state.topic_id
-        again = "; there is a new one of this name" if is_new else ""
+        again = "; a new one has the same name" if is_new else ""
         return TopicUnknown(
-            f"topic {state.topic} was deleted{again}: assign other partitions, or these anew, to"
-            f" read on ({error.message})",
+            f"topic {state.topic} was deleted{again}: call assign again to continue"
+            f" reading ({error.message})",
             reason=error.reason,
             code=error.code,
             metadata={**error.metadata, "topic": state.topic},
@@ -362,7 +362,7 @@ class Fetcher:
             state.damaged_since_ms = now_ms
         elif now_ms - state.damaged_since_ms >= self._metadata.policy.total_timeout_ms:
             state.damaged_since_ms = now_ms
-            where = f"{state.topic}/{state.partition} can not be read from offset {state.fetch_offset} on"
+            where = f"{state.topic}/{state.partition} cannot be read from offset {state.fetch_offset} on"
             self.tell(
                 DataCorrupt(f"{where}: {error.message}", reason=error.reason, code=error.code)
             )

@@ -148,7 +148,7 @@ class Commits:
         """Drop a commit that nobody awaits any more, unless it has been sent."""
         if commit in self._waiting and not commit.was_sent:
             self._waiting.remove(commit)
-            commit.end(ClientError("the commit was given up before it was sent"))
+            commit.end(ClientError("the commit was abandoned before it was sent"))
 
     def refuse_all(self, error: ClientError) -> None:
         """Fail all commits, because none of them can succeed any more."""

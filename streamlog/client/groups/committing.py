@@ -131,20 +131,20 @@ class Committing:
         if offsets is None:
             lost = self._progress.lost_in_hand
             if lost and not self.in_callback:
-                raise _not_held(lost, "they were lost since their records were handed out")
+                raise _not_held(lost, "they were lost after their records were read")
             found = self._progress.uncommitted(self.pairs, handed=not self.in_callback)
             return {pair: OffsetAndMetadata(offset) for pair, offset in found.items()}
         if self.member is not None:
             by_pair = self.member.by_pair
             strange = [pair for pair in offsets if pair not in by_pair]
             if strange:
-                raise _not_held(strange, "the consumer does not own them, or no more")
+                raise _not_held(strange, "the consumer does not own them now")
             stale = [pair for pair in offsets if self._progress.was_taken_before(pair)]
             if stale:
                 raise _not_held(
                     stale,
-                    "they were lost and given anew since their records were"
-                    " handed out; to set a position, seek there first",
+                    "they were lost and assigned again after their records were"
+                    " read; to set a position, seek there first",
                 )
         return dict(offsets)
 

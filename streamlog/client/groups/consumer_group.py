@@ -127,7 +127,7 @@ class ConsumerGroup:
         """Join, or change the subscription. Raises WrongUse or the coordinator's refusal."""
         if self.committing.is_alone:
             raise WrongUse(
-                "the consumer is no member of the group: it was assigned partitions, or committed"
+                "the consumer is not a group member: it was assigned partitions, or committed"
                 " without any; make another to subscribe"
             )
         if not subscription:
@@ -235,7 +235,7 @@ class ConsumerGroup:
     def membership(self) -> MembershipView:
         """The member's view of itself. Raises WrongUse if the consumer only commits."""
         if self.committing.is_alone:
-            raise WrongUse("the consumer is no member of the group: it only commits positions")
+            raise WrongUse("the consumer is not a group member: it only commits positions")
         held = self._member.holds.values()
         return MembershipView(
             self._member.member_id,

@@ -140,7 +140,7 @@ class Rebalancer:
     async def close(self) -> None:
         """Give up all partitions, and notify the listener and the application."""
         if asyncio.current_task() is self._task:
-            raise WrongUse("the consumer is closed in one of its callbacks; do it elsewhere")
+            raise WrongUse("a consumer cannot be closed from one of its own callbacks")
         self._closing = True
         self._wake.set()
         async with self._one_at_a_time:
@@ -286,7 +286,7 @@ class Rebalancer:
                 await work
         except TimeoutError:
             raise ClientError(
-                "on_revoked took longer than the rebalance timeout leaves; it was cancelled, and"
+                "on_revoked took longer than the rebalance timeout allows; it was cancelled, and"
                 " the partitions were given up"
             ) from None
 

@@ -417,7 +417,7 @@ class Worker:
         except TypeError:
             raise WrongUse(
                 f"the key of {record.topic}/{record.partition} at offset {record.offset} is a"
-                f" {type(key).__name__}, which has no hash; give the worker a `key` function"
+                f" {type(key).__name__}, which is not hashable; give the worker a `key` function"
             ) from None
         return record.topic, record.partition, key
 

@@ -84,7 +84,7 @@ class DeadLetters:
             try:
                 await self._send(record._replace(headers=headers))
             except Exception as failure:
-                failure.add_note(f"met while {place} was stored in {self.topic} as a dead letter")
+                failure.add_note(f"raised while storing {place} in {self.topic} as a dead letter")
                 if not isinstance(failure, ClientError) or failure.fatal:
                     raise  # For example, a header exceeds its limit.
                 if isinstance(failure, RecordRejected) or is_denial(failure):

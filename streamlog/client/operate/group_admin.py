@@ -209,7 +209,7 @@ class GroupOperations:
         }
         ids = await self._metadata.partition_ids(positions)
         if not ids:
-            raise ValueError("no partition is named whose position is to be set")
+            raise ValueError("offsets is empty; give an offset for at least one partition")
         await self._check_in_log(ids, positions)
         wanted = [
             pb.GroupOffset(topic_id=ids[pair][0], partition=pair.partition, offset=offset)

@@ -60,7 +60,7 @@ class Survivors:
         if other.objection:
             return f"its node objects: {other.objection}"
         if not other.end_term and other.end_offset:
-            return "its node's version does not tell its last term"
+            return "its node's version does not report its last term"
         if other.position > self.chosen.position:
             return f"better than the one on node {self.chosen.node_id}"
         return ""

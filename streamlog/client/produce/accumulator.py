@@ -189,7 +189,9 @@ class Accumulator:
         """
         if self.reserved_bytes + step_bytes > self.buffer_bytes and self.since_ms is None:
             if wanted_bytes > self.buffer_bytes:
-                message = f"a record of {wanted_bytes} bytes; buffer_bytes is {self.buffer_bytes}"
+                message = (
+                    f"a record needs {wanted_bytes} bytes, but buffer_bytes is {self.buffer_bytes}"
+                )
                 raise ValueError(message)
             while self._lingering:  # Open batches must be sent to free their memory.
                 self._end_linger(next(iter(self._lingering)))

@@ -299,8 +299,8 @@ class PartitionQueue:
     def _sequence_broken(self, batch: Batch) -> SequenceBroken:
         error = batch.last_error
         message = (
-            f"{self.topic}/{self.partition}: an earlier batch was lost, so that this one "
-            f"({batch.count} records) could not be placed after it"
+            f"{self.topic}/{self.partition}: an earlier batch was lost, so this one "
+            f"({batch.count} records) could not be stored in order"
         )
         return SequenceBroken(
             message if error is None else f"{message}: {error.message}",

@@ -540,5 +540,5 @@ class Sender:
 
 
 def _replaced(queue: PartitionQueue) -> TopicUnknown:
-    message = f"topic {queue.topic} was deleted, and created anew"
+    message = f"topic {queue.topic} was deleted and recreated"
     return TopicUnknown(message, reason=Reason.UNKNOWN_TOPIC.name, code=NOT_FOUND)

@@ -300,7 +300,7 @@ class TopicWriter:
             partition = partition_number(partition)
         if not 0 <= partition < len(self._queues):
             raise ValueError(
-                f"partition {partition} of topic {self.topic}; it has 0 to {len(self._queues) - 1}"
+                f"topic {self.topic} has partitions 0 to {len(self._queues) - 1}, not {partition}"
             )
         return self._queues[partition]
 

@@ -148,5 +148,5 @@ class DeadLetterFilter:
 
 def _place(id_: str) -> tuple[int, int]:
     if not (found := re.fullmatch("(0|[1-9][0-9]{0,8})/(0|[1-9][0-9]{0,17})", id_)):
-        raise ValueError(f"{id_!r} is no id of a dead letter; they look like 0/17")
+        raise ValueError(f"{id_!r} is not the id of a dead letter, such as 0/17")
     return int(found[1]), int(found[2])

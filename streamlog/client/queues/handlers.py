@@ -265,7 +265,7 @@ class Handlers:
     async def _failure_of(self, message: Message[Any]) -> BaseException | None:
         """Run the handler. Return what it raised, or None if it returned."""
         timeout = asyncio.timeout(self._timeout_s)
-        why = "is no `async def`; streamlog.client.sync takes such"
+        why = "is not an `async def`; use streamlog.client.sync for plain functions"
         try:
             if inspect.isawaitable(work := self._handler(message)):
                 async with timeout:

@@ -425,7 +425,7 @@ class Queue:
         messages = [given] if isinstance(given, Message) else several("messages", given)
         for each in messages:
             if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
-                raise TypeError(f"{each!r:.200} is no message of the queue {self.name}")
+                raise TypeError(f"{each!r:.200} is not a message of the queue {self.name}")
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
             results = await self._results(messages, how, for_ms, "")

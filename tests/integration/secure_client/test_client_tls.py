@@ -83,10 +83,10 @@ async def test_a_bad_certificate_of_a_node_is_explained_and_passed_over(
 
 
 async def test_a_wrong_protocol_is_explained(node: ClosedNode, tmp_path: Path) -> None:
-    await refused(node.tls, Security(), "it speaks TLS")
-    await refused(node.tls, replace(node.admin, ca_file=None), "it speaks TLS")
+    await refused(node.tls, Security(), "the node uses TLS")
+    await refused(node.tls, replace(node.admin, ca_file=None), "the node uses TLS")
     await refused(node.tls, Security(tls=True), "not trusted")
-    await refused(node.clear, node.admin, "it speaks clear text")
+    await refused(node.clear, node.admin, "this port does not")
     await refused(node.mtls, node.admin, "wants a certificate")
     for how in ({"foreign": True}, {"validity": EXPIRED}):
         await refused(node.mtls, certified(node, tmp_path, "admin", **how), "another cert_file")

@@ -71,7 +71,7 @@ async def test_a_cancelled_task_is_told_from_a_function_that_cancels_itself() ->
         raise asyncio.CancelledError
 
     await call(cancelled_inside())
-    assert str(found[0]) == "a function of the application was cancelled from within"
+    assert str(found[0]) == "a callback or handler raised CancelledError by itself"
     task = asyncio.create_task(call(asyncio.sleep(3_600)))
     await asyncio.sleep(0)
     task.cancel()

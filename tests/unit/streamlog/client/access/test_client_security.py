@@ -48,12 +48,12 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ({"ca_file": "a.key"}, "no certificates"),
         ({"ca_file": "empty"}, "no certificates"),
         ({"ca_file": "huge"}, "larger than"),
-        ({"ca_file": ""}, "no path"),
+        ({"ca_file": ""}, "not a path"),
         ({"ca_file": "a.crt", "tls": False}, "tls is off"),
         ({"tls": "false"}, "True or False"),
         ({"cert_file": "a.crt"}, "give both"),
         ({"cert_file": "a.key", "key_file": "a.crt"}, "swapped"),
-        ({"cert_file": "a.crt", "key_file": "b.key"}, "two pairs"),
+        ({"cert_file": "a.crt", "key_file": "b.key"}, "different pairs"),
         ({"cert_file": "a.crt", "key_file": "locked"}, "encrypted"),
         ({"cert_file": "a.crt", "key_file": "open"}, "chmod 600"),
         ({"cert_file": "a.crt", "key_file": "-----BEGIN MARKER"}, "not its content"),
@@ -93,5 +93,5 @@ def test_variables_count_when_nothing_else_is_given(monkeypatch: pytest.MonkeyPa
 def test_security_that_could_not_apply_is_refused() -> None:
     with pytest.raises(ValueError, match="its own transport"):
         Client(UNUSED, security=Security(tls=True), environment=FakeCluster(UNUSED).environment())
-    with pytest.raises(ValueError, match="give it to the Client"):
+    with pytest.raises(ValueError, match="pass it to the Client"):
         Client(UNUSED).producer(security=Security(token="t"))

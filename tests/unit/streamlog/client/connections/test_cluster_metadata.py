@@ -58,7 +58,7 @@ async def test_many_topics_are_asked_for_in_portions() -> None:
         (7, TypeError, "topic is 7"),
         (("t", 0), TypeError, r"topic is \('t', 0\)"),
         ("", ValueError, "topic is empty"),
-        ("\udcff", ValueError, "no text"),
+        ("\udcff", ValueError, "not valid text"),
         ("x" * 5_000_000, ClientError, "5000000 characters; allowed are 1 to 249"),
         ("missing", TopicUnknown, "there is no topic"),
     ],

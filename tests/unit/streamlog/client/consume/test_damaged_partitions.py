@@ -35,7 +35,7 @@ def test_a_reader_is_told_of_damage_that_lasts(
         world.fill("orders", {0: [b"b"]})
         before = world.scheduler.now
         for _ in range(2):
-            with pytest.raises(DataCorrupt, match=r"orders/0 can not be read from offset \d+ on:"):
+            with pytest.raises(DataCorrupt, match=r"orders/0 cannot be read from offset \d+ on:"):
                 reader.get(1)
         assert 60 <= world.scheduler.now - before <= 70
     assert reader.get(1)[0].value == b"b"

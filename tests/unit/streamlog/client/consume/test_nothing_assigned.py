@@ -56,7 +56,7 @@ async def test_reading_without_partitions(
         with pytest.raises(WrongUse, match="nothing is assigned to it; call assign"):
             await read(consumer)
         consumer.assign([])
-        with pytest.raises(WrongUse, match="would wait for ever"):
+        with pytest.raises(WrongUse, match="would wait forever"):
             await read(consumer)
 
 

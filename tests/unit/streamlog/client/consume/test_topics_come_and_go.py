@@ -48,7 +48,7 @@ def test_who_assigned_a_deleted_topic_is_told_until_it_assigns_anew(world: Consu
     with pytest.raises(TopicUnknown):
         reader.get(1)
     world.run(5)
-    with pytest.raises(TopicUnknown, match="there is a new one of this name"):
+    with pytest.raises(TopicUnknown, match="a new one has the same name"):
         reader.get(1)
     reader.complete(_call(lambda: reader.consumer.assign([PAIR])))
     assert reader.get(1)[0].value == b"new"

@@ -71,7 +71,7 @@ def test_a_callback_that_cancels_itself_does_not_end_the_member(world: ConsumerW
         raise asyncio.CancelledError
 
     reader = Reader(world, "r1", on_assigned=cancelled)
-    with pytest.raises(ClientError, match="cancelled from within"):
+    with pytest.raises(ClientError, match="raised CancelledError"):
         reader.get(1)
     world.run(2 * SESSION_MS / 1_000)
     assert reader.consumer.membership.phase == "stable"

@@ -288,7 +288,7 @@ def test_committing_without_being_a_member(world: ConsumerWorld) -> None:
     tool.complete(tool.consumer.commit())
     assert tool.committed() == {0: ends[-1]}
     tool.complete(tool.consumer.commit({pair(0): ends[0]}))
-    with pytest.raises(WrongUse, match="no member"):
+    with pytest.raises(WrongUse, match="not a group member"):
         _ = tool.consumer.membership
     with pytest.raises(WrongUse, match="assigned"):
         tool.complete(tool.consumer.subscribe(["orders"]))

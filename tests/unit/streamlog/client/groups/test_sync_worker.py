@@ -91,9 +91,11 @@ def test_arguments(consumer: Any) -> None:
         Worker(consumer, print, commit_ms=1)
     with pytest.raises(TypeError, match="handler is None; give a function"):
         Worker(consumer, none)
-    with pytest.raises(TypeError, match=r"FakeGroupSource .*; give one of streamlog\.client\.sync"):
+    with pytest.raises(
+        TypeError, match=r"FakeGroupSource .*; give an object from streamlog\.client\.sync"
+    ):
         Worker(consumer._aio, print)
-    with pytest.raises(TypeError, match="producer is 5; give one of"):
+    with pytest.raises(TypeError, match="producer is 5; give an object from"):
         Worker(consumer, print, dead_letter_topic="dead", producer=five)
 
 

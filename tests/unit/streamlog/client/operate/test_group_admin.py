@@ -282,7 +282,7 @@ def test_what_can_not_be_set_is_refused_with_the_range(desk: Desk) -> None:
         desk.ask(lambda admin: admin.reset_group_offsets(GROUP, {at(4): 0}))
     with pytest.raises(TopicUnknown):
         desk.ask(lambda admin: admin.reset_group_offsets(GROUP, {at(0, "nothing"): 0}))
-    with pytest.raises(ValueError, match="no partition"):
+    with pytest.raises(ValueError, match="offsets is empty"):
         desk.ask(lambda admin: admin.reset_group_offsets(GROUP, {}))
     offsets = desk.ask(lambda admin: admin.group_offsets(GROUP))
     assert {pair: each.offset for pair, each in offsets.items()} == {at(0): 0}

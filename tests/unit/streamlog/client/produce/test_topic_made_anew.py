@@ -80,13 +80,13 @@ async def test_what_the_old_topic_may_have_is_not_sent_again() -> None:
         cluster.nodes["one:1"].on_send = broken
         sending = asyncio.ensure_future(producer.send(TOPIC, b"lost"))
         await asyncio.sleep(0.01)
-        with pytest.raises(TopicUnknown, match="created anew") as caught:
+        with pytest.raises(TopicUnknown, match="recreated") as caught:
             await sending
         assert caught.value.indefinite
         cluster.nodes["one:1"].on_send = lambda: None
         await producer.send(TOPIC, b"new")
         cluster.topics[TOPIC] = 9
-        with pytest.raises(TopicUnknown, match="created anew") as caught:
+        with pytest.raises(TopicUnknown, match="recreated") as caught:
             await producer.append_batch(TOPIC, 0, [b"x"], expected_end_offset=0)
         assert not caught.value.indefinite
         assert values(cluster) == [b"new"]

@@ -267,11 +267,11 @@ def test_what_only_the_partitions_tell_is_told_to_the_callback() -> None:
             producer.send_nowait(TOPIC, b"1", partition=9, on_delivery=told)
             producer.send_nowait(TOPIC, b"2", key=b"k", on_delivery=told)
             producer.send_nowait(TOPIC, b"3", on_delivery=told)
-            with pytest.raises(ValueError, match="it has 0 to 0"):
+            with pytest.raises(ValueError, match="has partitions 0 to 0"):
                 await producer.send(TOPIC, b"4", partition=9)
             await producer.flush()
         assert [str(error) for error in told.errors] == [
-            "INVALID_REQUEST: partition 9 of topic t; it has 0 to 0",
+            "INVALID_REQUEST: topic t has partitions 0 to 0, not 9",
             "INVALID_REQUEST: RuntimeError: the application's own",
         ]
         assert values(cluster) == [b"3"]

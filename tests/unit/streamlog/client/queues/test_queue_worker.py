@@ -82,7 +82,7 @@ async def test_careless_use_is_told(world):
         assert (type(told[0]), told[1]) == (ClientError, True)
         with pytest.raises(ValueError, match="delay in seconds"):
             await one.nack(delay=60_000)
-        with pytest.raises(TypeError, match="no message of the queue qq"):
+        with pytest.raises(TypeError, match="not a message of the queue qq"):
             await client.queue("qq").ack(one)
         with pytest.raises(TypeError, match="async def"):
             await client.queue("q").run(repr)

@@ -205,6 +205,7 @@ def test_a_wrong_setting_is_reported_and_affects_no_other_test(pytester):
     result.stdout.fnmatch_lines(["The streamlog cluster did not start*", "*error:*'many'*"])
 
 
+@pytest.mark.quick
 def test_the_plugin_loads_nothing_until_a_fixture_is_used(pytester):
     pytester.makepyfile("""
         import sys

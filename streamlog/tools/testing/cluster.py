@@ -19,7 +19,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from streamlog.client import CallPolicy, ClientError, NodeCondition, Security
+from streamlog.client import CallPolicy, ClientError, Security
 from streamlog.client.sync import Admin
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
@@ -168,8 +168,7 @@ class ClusterSupply:
                     return False
                 time.sleep(POLL_S)
             with cluster._admin() as admin:  # noqa: SLF001 - private for the tests that use it
-                conditions = [each.condition for each in admin.describe_cluster().nodes]
-                if conditions != [NodeCondition.ACTIVE] or admin.describe_access():
+                if admin.describe_access():
                     return False
                 _delete_data(admin)
         except (ClientError, OSError):

@@ -50,361 +50,449 @@ class NodeConfig:
 
     # Identity and place.
     node_id: int = setting(
-        IntegerSetting(1, 1, NODE_ID_MAX), "Identity of the node; unique in the cluster."
+        IntegerSetting(1, 1, NODE_ID_MAX),
+        "The id of this node. Each node of a cluster needs a different id.",
     )
-    bind: str = setting(AddressSetting("127.0.0.1:9092"), "Where the node listens for clients.")
+    bind: str = setting(
+        AddressSetting("127.0.0.1:9092"),
+        "The address on which the node listens for clients of the native API. An address other"
+        " than loopback needs a secured node, or the setting insecure.",
+    )
     advertised: str = setting(
         AddressSetting("", optional=True),
-        "Where clients and other nodes reach the node; empty: the bound address.",
+        "The address at which clients and other nodes reach this node. If it is empty, the node"
+        " advertises bind. Set it when bind is a wildcard such as 0.0.0.0, or when the node is"
+        " behind NAT.",
     )
     listeners: tuple[ListenerConfig, ...] = setting(
         ListenersSetting(()),
-        "More addresses for clients, each with a name. Who connects to one is told the address that"
-        " each node advertises by that name, and of a node without it the one in advertised; this"
-        " needs cluster version 2.",
+        "Additional named addresses for clients. Add one for Kafka clients, or for clients on"
+        " another network. A client that connects to a listener gets the address that each node"
+        " advertises under the same name. For a node without that listener, it gets the setting"
+        " advertised. Listeners need cluster version 2.",
     )
     peer_port: int = setting(
         IntegerSetting(0, 0, 65_535),
-        "TCP port, on the host of bind, for the other nodes, which must be able to connect to it;"
-        " 0: one that the system chooses at each start.",
+        "The TCP port on which the node accepts other nodes, on the host of bind. With 0, the"
+        " system chooses a port at each start. Set a fixed port if there is a firewall between"
+        " the nodes.",
     )
     rack: str = setting(
-        TextSetting(""), "Failure domain; replicas of a partition go to different racks."
+        TextSetting(""),
+        "The failure domain of this node, such as a rack or an availability zone. The cluster"
+        " spreads the replicas of each partition over different racks.",
     )
     controllers: tuple[tuple[int, str], ...] = setting(
         ControllersSetting(()),
-        "The nodes that keep the metadata, the same list on every node; empty: this node alone.",
+        "The nodes that store the cluster's metadata. Give every node the same list. If it is"
+        " empty, this node is the only controller.",
     )
     """(node id, address), by node id."""
     bootstrap: bool = setting(
         BooleanSetting(False),
-        "Form a new cluster of the controllers when all of them are blank. For the first start"
-        " only: it does nothing on a node that belongs to a cluster, but one that lists itself"
-        " alone forms another cluster when its disk is lost and no member of the first one reaches"
-        " it. Before, it was bootstrap, which still works; --bootstrap of other commands names"
-        " nodes to talk to.",
+        "Whether the controllers form a new cluster when all their data directories are empty."
+        " It has no effect on a node that already belongs to a cluster. Remove it after the first"
+        " start: a node that lists only itself as a controller would form a second cluster if it"
+        " lost its disk and no member of the first cluster reached it. The former name,"
+        " bootstrap, still works. It is unrelated to the --bootstrap option of other commands,"
+        " which names nodes to connect to.",
     )
     """The setting new.cluster."""
     insecure: bool = setting(
         BooleanSetting(False),
-        "Allow addresses that other machines reach although the node is open: it lacks TLS on them,"
-        " peer.tls = required or authentication = required.",
+        "Whether an unsecured node may listen on addresses other than loopback. A node is"
+        " unsecured unless it has TLS on those addresses, peer.tls = required and authentication"
+        " = required. Set it only on a network that you trust.",
     )
     operations_bind: str = setting(
         AddressSetting("", optional=True),
-        "Where the node answers /metrics, /healthz and /readyz over HTTP, without a login; empty:"
-        " nowhere.",
+        "The address on which the node serves /metrics, /healthz and /readyz over HTTP, without"
+        " a login. If it is empty, the node does not serve them. Set it for Prometheus and for"
+        " health probes.",
     )
     operations_tls: bool = setting(
         BooleanSetting(False),
-        "operations.bind speaks HTTPS, with the certificate of tls.cert.file.",
+        "Whether operations.bind serves HTTPS, with the certificate in tls.cert.file.",
     )
     operations_insecure: bool = setting(
         BooleanSetting(False),
-        "Allow an operations.bind that other machines reach without TLS, and nothing else.",
+        "Whether operations.bind may listen without TLS on an address other than loopback. It"
+        " does not affect the other listeners.",
     )
     # TLS.
     certs_dir: str = setting(
         PathSetting(""),
-        "The node's directory from `streamlog certs init`: it stands for each file of TLS that is"
-        " not set. Those files are read again every 10 s and on SIGHUP.",
+        "The directory that `streamlog certs init` created for this node. It supplies every"
+        " certificate, key and CA file for peers and listeners that is not set separately. The"
+        " node rereads those files every 10 seconds and on SIGHUP.",
     )
     peer_tls: str = setting(
         ChoiceSetting("auto", ("auto", "off", "optional", "required")),
-        "Mutual TLS between nodes. required: never clear text. optional, while a cluster is being"
-        " closed: both are accepted, and TLS is used with every node that offers it. auto: required"
-        " with a peer.cert.file, else off.",
+        "Whether nodes use mutual TLS with each other. With required, the node never uses clear"
+        " text. With optional, it accepts both, and uses TLS with every node that offers it. Use"
+        " optional only while you secure a running cluster. The value auto means required if"
+        " there is a peer.cert.file, and off otherwise.",
     )
     peer_cert_file: str = setting(
         PathSetting(""),
-        "The node's certificate for other nodes, in PEM, with the URI streamlog:node:N of its id.",
+        "The PEM file with the certificate that this node presents to other nodes. The"
+        " certificate must contain the URI streamlog:node:N, where N is the node's id.",
     )
-    peer_key_file: str = setting(PathSetting(""), "The private key of peer.cert.file.")
-    peer_ca_file: str = setting(PathSetting(""), "CAs that the certificates of nodes come from.")
+    peer_key_file: str = setting(
+        PathSetting(""), "The PEM file with the private key of peer.cert.file."
+    )
+    peer_ca_file: str = setting(
+        PathSetting(""), "The PEM file with the CAs that issue the nodes' peer certificates."
+    )
     bind_protocol: str = setting(
         ChoiceSetting("auto", ("auto", GRPC, GRPC_TLS)),
-        "What clients speak at bind. auto: grpc-tls with a tls.cert.file, else grpc. In TOML the key"
-        " needs quotes.",
+        "Whether clients connect to bind in clear text (grpc) or with TLS (grpc-tls). The value"
+        " auto means grpc-tls if there is a tls.cert.file, and grpc otherwise.",
     )
     tls_cert_file: str = setting(
         PathSetting(""),
-        "The certificate of listeners with TLS, in PEM, for the hosts that they advertise.",
+        "The PEM file with the certificate that TLS listeners present to clients. It must be"
+        " valid for every host that those listeners advertise.",
     )
-    tls_key_file: str = setting(PathSetting(""), "The private key of tls.cert.file.")
+    tls_key_file: str = setting(
+        PathSetting(""), "The PEM file with the private key of tls.cert.file."
+    )
     tls_ca_file: str = setting(
         PathSetting(""),
-        "CAs that tls.cert.file of all nodes comes from: nodes ask each other at bind for peer.port."
-        " Empty: the public ones.",
+        "The PEM file with the CAs that issue the tls.cert.file of all nodes. A node needs it"
+        " because it connects to another node's bind address to ask for its peer port. If it is"
+        " empty, the node trusts the public CAs.",
     )
     tls_client_ca_file: str = setting(
-        PathSetting(""), "CAs that the certificates of clients at a grpc-mtls listener come from."
+        PathSetting(""),
+        "The PEM file with the CAs that issue client certificates. The grpc-mtls and kafka-mtls"
+        " listeners need it.",
     )
     # Logins.
     authentication: str = setting(
         ChoiceSetting("auto", ("auto", "off", "optional", "required")),
-        "required: clients log in, and may do what ACLs allow. off: anybody may do anything."
-        " optional, while a cluster is being closed: ACLs hold for those who log in, the others may"
-        " do anything. auto: required when bind speaks TLS, or with a grpc-mtls listener,"
-        " admin.password.file or oidc.issuer; else off.",
+        "Whether clients must log in. With required, they must, and they may do only what ACLs"
+        " allow. With off, anybody may do anything. With optional, ACLs apply to clients that log"
+        " in, and the others may do anything. Use optional only while you secure a running"
+        " cluster. The value auto means required if bind uses TLS, or if there is a mutual TLS"
+        " listener, an admin.password.file or an oidc.issuer. Otherwise it means off.",
     )
     admin_password_file: str = setting(
         PathSetting(""),
-        "File with the password of the user admin, who is created with all rights in a cluster"
-        " that never had users; otherwise it changes nothing.",
+        "The file with the initial password of the user admin. A cluster that has never had"
+        " users creates that user with all permissions. In any other cluster, the file changes no"
+        " user or password.",
     )
     session_lifetime_ms: int = setting(
         IntegerSetting(3_600_000, 1_000, 86_400_000),
-        "For how long calls can begin with the token of a login.",
+        "How long the session token from a login can be used to start calls. After that, the"
+        " client must log in again. Lower it to limit how long a leaked token is useful.",
         live=True,
     )
     oidc_issuer: str = setting(
-        TextSetting(""), "URL of the OpenID provider whose JWTs are accepted; empty: none are."
+        TextSetting(""),
+        "The URL of the OpenID provider whose JSON Web Tokens (JWTs) the node accepts. If it is"
+        " empty, the node accepts no JWTs. It needs oidc.audience.",
     )
-    oidc_audience: str = setting(TextSetting(""), "What the claim aud of a JWT must name.")
+    oidc_audience: str = setting(
+        TextSetting(""), "The value that the aud claim of a JWT must contain."
+    )
     oidc_jwks_url: str = setting(
-        TextSetting(""), "Where the provider's keys are; empty: where its discovery document says."
+        TextSetting(""),
+        "The URL of the OpenID provider's signing keys. If it is empty, the node takes the URL"
+        " from the provider's discovery document.",
     )
     oidc_ca_file: str = setting(
-        PathSetting(""), "CAs that the provider's certificate comes from; empty: the system's."
+        PathSetting(""),
+        "The PEM file with the CAs that issue the OpenID provider's TLS certificate. If it is"
+        " empty, the node trusts the system's CAs.",
     )
     oidc_user_claim: str = setting(
-        TextSetting("sub"), "The claim that names the user; ACLs call it User:oidc:NAME."
+        TextSetting("sub"),
+        "The claim of a JWT that holds the user's name. ACLs refer to that user as User:oidc:NAME.",
     )
     oidc_roles_claim: str = setting(
-        TextSetting(""), "A claim that lists roles of the user; empty: the provider gives none."
+        TextSetting(""),
+        "The claim of a JWT that lists the user's roles. If it is empty, the node takes no roles"
+        " from tokens.",
     )
     audit_file: str = setting(
         PathSetting(""),
-        "File that gets a line of JSON for each login, refusal and change; empty: none.",
+        "The file to which the node appends one line of JSON for each login, refusal and change."
+        " If it is empty, the node keeps no audit file.",
     )
     # Replication.
     heartbeat_interval_ms: int = setting(
-        IntegerSetting(100, 5, 10_000), "Pause between heartbeats to another node."
+        IntegerSetting(100, 5, 10_000),
+        "How often the node sends a heartbeat to each other node. It may be at most a third of"
+        " election.timeout.ms.",
     )
     election_timeout_ms: int = setting(
         IntegerSetting(800, 20, 120_000),
-        "A node that was silent for so long is taken for dead; elections of its groups follow.",
+        "How long a node may be silent before the others consider it dead and elect new leaders"
+        " for its partitions. A lower value gives faster failover. Raise it if a slow network or"
+        " a busy machine causes needless elections.",
     )
     replication_inflight_bytes: int = setting(
         IntegerSetting(8 * MIB, 64 * KIB, GIB),
-        "Entries on their way to one replica and not yet answered.",
+        "The maximum amount of data that a leader has sent to one replica and that the replica"
+        " has not yet acknowledged. Raise it if nodes have a fast link with a long round trip.",
     )
     replication_message_bytes: int = setting(
         IntegerSetting(MIB, 4 * KIB, 32 * MIB),
-        "Entries in one message to one replica; a larger entry goes alone.",
+        "The maximum amount of data that a leader sends to a replica in one message. A larger"
+        " batch is sent in a message of its own.",
     )
     replication_uncommitted_bytes: int = setting(
         IntegerSetting(64 * MIB, MIB, GIB),
-        "Appended and not yet committed entries of one partition; beyond it, produce is refused.",
+        "The maximum amount of data per partition that is appended but not yet committed. At the"
+        " limit, the leader refuses new batches until earlier ones commit.",
     )
     replication_elections_concurrent: int = setting(
         IntegerSetting(64, 1, 10_000),
-        "Elections that a node starts at the same time after another one died.",
+        "This setting has no effect. It is accepted so that existing configurations keep working.",
     )
     clock_offset_max_ms: int = setting(
         IntegerSetting(10_000, 500, 86_400_000),
-        "How far the node's clock may be from the time that most nodes have. One that is further"
-        " off is an error in the log and the node is not ready; until it is set right, records get"
-        " the time of the others, and the node deletes nothing because of its age.",
+        "How far this node's clock may differ from the time on which most nodes agree. Beyond"
+        " that, the node logs an error and is not ready. Until its clock is corrected, it stamps"
+        " records with the other nodes' time and deletes nothing by age.",
         live=True,
     )
     # Journal and checkpoints.
     disk_reserve_bytes: int = setting(
         IntegerSetting(256 * MIB, 0, 1 << 50),
-        "A file of this size holds space for votes, checkpoints, deletions and starts, which"
-        " other programs can not take. When nothing else is left, records are refused as"
-        " DISK_FULL.",
+        "The size of a file that reserves disk space for votes, checkpoints, deletions and"
+        " restarts, so that other programs cannot take that space. When only the reserve is left,"
+        " the node refuses new records with DISK_FULL.",
         live=True,
     )
     journal_file_bytes: int = setting(
-        IntegerSetting(64 * MIB, MIB, GIB), "Size of one journal file."
+        IntegerSetting(64 * MIB, MIB, GIB),
+        "The size of each file of the journal, which is the node's write-ahead log. The journal"
+        " takes journal.files times this much disk space.",
     )
     journal_files: int = setting(
         IntegerSetting(8, 3, 1_024),
-        "Journal files; when all hold bytes that no checkpoint covers, produce waits.",
+        "The number of journal files. When all of them hold data that no checkpoint covers yet,"
+        " producers wait. Raise it to absorb longer bursts of writes.",
     )
     journal_direct_bytes: int = setting(
         IntegerSetting(256 * KIB, 4 * KIB, 32 * MIB),
-        "An append of at least this size, or within a sixteenth of it,"
-        " goes straight to its segment file and the journal gets a"
-        " reference.",
+        "The size from which an append is written directly to its segment file. The journal then"
+        " gets only a reference, so the data is written once instead of twice. Appends that are"
+        " up to a sixteenth smaller count too.",
     )
     checkpoint_interval_ms: int = setting(
         IntegerSetting(5_000, 10, 600_000),
-        "Longest pause between checkpoints while there is something to write.",
+        "The longest time between checkpoints while there is new data. A checkpoint fsyncs the"
+        " segment files, so that journal files can be reused. A lower value leaves less to replay"
+        " after a crash, and costs more fsyncs.",
     )
     snapshot_bytes: int = setting(
         IntegerSetting(8 * MIB, 4 * KIB, GIB),
-        "Log of a state machine after which a snapshot replaces it.",
+        "How much data an internal log, such as that of the metadata or of committed offsets,"
+        " may gain before a snapshot replaces it. A lower value leaves less to replay, and writes"
+        " snapshots more often.",
     )
     snapshot_records: int = setting(
         IntegerSetting(50_000, 10, 10_000_000),
-        "Records of a state machine after which a snapshot replaces them.",
+        "How many records an internal log may gain before a snapshot replaces it. The node takes"
+        " a snapshot when it reaches either this limit or snapshot.bytes.",
     )
     # Topics that say nothing themselves.
     default_partitions: int = setting(
-        IntegerSetting(1, 1, 10_000), "Partitions of a topic that names no number.", live=True
+        IntegerSetting(1, 1, 10_000),
+        "The number of partitions of a topic that is created without specifying one.",
+        live=True,
     )
     default_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
-        "Replicas of a topic that names no number; with fewer nodes, as many as there are.",
+        "The number of replicas per partition of a topic that is created without specifying one."
+        " A cluster with fewer nodes uses one replica per node.",
         live=True,
     )
     auto_create_topics: bool = setting(
         BooleanSetting(False),
-        "A topic that a Kafka client asks for is created with the defaults, if the client allows"
-        " that and its user may create it.",
+        "Whether the node creates a missing topic, with default settings, when a Kafka client"
+        " asks for it. The client must allow automatic creation, and its user needs the"
+        " permission to create the topic.",
         live=True,
     )
     # Consumer groups.
     groups_partitions: int = setting(
         IntegerSetting(16, 1, 1_000),
-        "Partitions of __consumer_offsets, __queues and __schedules, when this node makes them;"
-        " they never change afterwards.",
+        "The number of partitions of the internal topics __consumer_offsets, __queues and"
+        " __schedules. Each partition has one coordinator. The value applies when this node"
+        " creates one of those topics, and the number cannot change afterwards.",
     )
     groups_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
-        "Replicas of __consumer_offsets, when this node is the one that makes it; with fewer"
-        " nodes, as many as there are.",
+        "The number of replicas per partition of the internal topics __consumer_offsets,"
+        " __queues and __schedules. The value applies when this node creates one of those topics."
+        " A cluster with fewer nodes uses one replica per node.",
     )
     groups_offset_retention_ms: int = setting(
         IntegerSetting(604_800_000, 60_000, 13_031_249 * 86_400_000),
-        "How long the committed offsets of a consumer group without members are kept.",
+        "How long the committed offsets of a consumer group without members are kept. Raise it"
+        " if consumers may be stopped for longer than this.",
         live=True,
     )
     groups_consumer_session_timeout_ms: int = setting(
         IntegerSetting(45_000, 1_000, 1_800_000),
-        "Session timeout of Kafka's consumers with group.protocol=consumer; all others choose"
-        " their own.",
+        "How long a Kafka consumer with group.protocol=consumer may send no heartbeat before it"
+        " is removed from its consumer group. All other consumers choose their own session"
+        " timeout.",
         live=True,
     )
     groups_no_progress_ms: int = setting(
         IntegerSetting(0, 0, 86_400_000),
-        "Members that own partitions, are alive and handle nothing for so long are expired by"
-        " this node; 0: they are not.",
+        "How long a live member of a consumer group may own partitions without making progress"
+        " before this node removes it. With 0, such members are never removed. Set it well above"
+        " the longest time that one record can take.",
     )
     groups_alarm_no_progress_ms: int = setting(
         IntegerSetting(300_000, 0, 86_400_000),
-        "A member of a consumer group that owns partitions and handles nothing for so long is an"
-        " alarm: in the log, in the metrics, in what is told of the group; 0: it is not.",
+        "How long a member of a consumer group may own partitions without making progress before"
+        " the node raises an alarm. The alarm appears in the log, the metrics and the description"
+        " of the consumer group. With 0, there is no such alarm.",
         live=True,
     )
     groups_alarm_unowned_ms: int = setting(
         IntegerSetting(120_000, 0, 86_400_000),
-        "A partition that a consumer group subscribes to and that none of its members owns for so"
-        " long is an alarm; 0: it is not.",
+        "How long a partition to which a consumer group subscribes may be without an owner"
+        " before the node raises an alarm. With 0, there is no such alarm.",
         live=True,
     )
     groups_survey_ms: int = setting(
         IntegerSetting(15_000, 0, 3_600_000),
-        "How often a node looks at the lag and the alarms of the consumer groups that it"
-        " coordinates, and at the depth and the rates of its queues; 0: never.",
+        "How often the node measures the lag and checks the alarms of the consumer groups that"
+        " it coordinates, and measures the depth and rates of its queues. With 0, it never does.",
         live=True,
     )
     # Limits.
     message_bytes: int = setting(
         IntegerSetting(33 * MIB, 64 * KIB, 256 * MIB),
-        "Largest message that the node takes from a client; what it stores it sends, whatever its"
-        " size.",
+        "The size of the largest request message that the node accepts from a client. It does"
+        " not limit responses, so stored batches of any size can still be read.",
     )
     connection_inflight_bytes: int = setting(
         IntegerSetting(16 * MIB, 64 * KIB, GIB),
-        "Produce requests of one stream that are not yet answered; beyond it, the node reads no"
-        " more of the stream.",
+        "The maximum size of the unanswered produce requests of one stream. At the limit, the"
+        " node stops reading from that stream. Raise it for a fast producer with a long round"
+        " trip.",
         live=True,
     )
     node_inflight_bytes: int = setting(
         IntegerSetting(64 * MIB, MIB, 16 * GIB),
-        "Produce requests of all streams that are not yet answered.",
+        "The maximum size of the unanswered produce requests of all streams together. At the"
+        " limit, producers wait. Lower it to save memory.",
         live=True,
     )
     fetch_buffer_bytes: int = setting(
         IntegerSetting(32 * MIB, MIB, 16 * GIB),
-        "Read from disk for fetches at a time, over all streams.",
+        "The maximum amount of data that the node reads from disk for all fetches at one time."
+        " At the limit, further reads wait. Raise it if many consumers read old data at once.",
         live=True,
     )
     publish_buffer_bytes: int = setting(
         IntegerSetting(32 * MIB, MIB, 16 * GIB),
-        "Records that were published one by one and have no result yet, over all connections.",
+        "The maximum size of the records that all clients have sent with Publish or"
+        " PublishStream and that have no result yet. At the limit, those clients wait.",
     )
     subscribe_buffer_bytes: int = setting(
         IntegerSetting(128 * MIB, MIB, 16 * GIB),
-        "Records above 1 MiB that are on their way to subscribers, over all connections.",
+        "The maximum total size of the records above 1 MiB that are being sent to clients of"
+        " Subscribe. At the limit, those clients wait.",
         live=True,
     )
     subscribe_message_bytes: int = setting(
         IntegerSetting(4 * MIB, 64 * KIB, 256 * MIB),
-        "Largest message to a subscriber that does not say how much it takes; 4 MiB is what gRPC"
-        " libraries take unless told otherwise.",
+        "The size of the largest message that the node sends to a client of Subscribe that"
+        " states no limit of its own. The default is what gRPC libraries accept by default.",
         live=True,
     )
     open_files: int = setting(
         IntegerSetting(512, 32, 1_000_000),
-        "Descriptors of segment and index files that are kept open.",
+        "The number of segment and index files that the node keeps open. Raise it if the node"
+        " has many active partitions. These files count toward the process's limit on open files"
+        " (ulimit -n).",
     )
     open_connections: int = setting(
         IntegerSetting(0, 0, 1_000_000),
-        "Connections that clients and other nodes may have at a time; a further one is closed at"
-        " once. 0: as many as the limit on open files (ulimit -n) leaves.",
+        "The maximum number of connections from clients and other nodes. The node closes further"
+        " connections immediately. With 0, it allows as many as the process's limit on open files"
+        " (ulimit -n) leaves room for.",
     )
     open_connections_per_address: int = setting(
         IntegerSetting(0, 0, 1_000_000, unlimited=0),
-        "Connections that clients of one IP address may have at a time. In TOML the key needs quotes.",
+        "The maximum number of client connections from one IP address. Set it to keep one"
+        " machine from using up all connections. Clients behind one NAT or proxy share an"
+        " address.",
     )
     handshake_timeout_ms: int = setting(
         IntegerSetting(5_000, 100, 120_000),
-        "A connection that has not finished its handshake within this time is closed.",
+        "How long a new connection may take to finish its handshake before the node closes it."
+        " Raise it for clients on very slow networks.",
     )
     request_timeout_ms: int = setting(
         IntegerSetting(30_000, 100, 600_000),
-        "Longest time that a change of metadata or a produce request waits for a majority.",
+        "How long a produce request or a metadata change waits for a majority of replicas. After"
+        " that the request fails, but it may still take effect.",
         live=True,
     )
     retention_check_ms: int = setting(
         IntegerSetting(30_000, 100, 3_600_000),
-        "How often a node looks for segments to delete by retention.ms or retention.bytes.",
+        "How often the node looks for segments that are beyond their topic's retention.ms or"
+        " retention.bytes. Lower it if a short retention must take effect promptly.",
         live=True,
     )
     scrub_interval_ms: int = setting(
         IntegerSetting(86_400_000, 0, 31_536_000_000),
-        "Pause between two rounds in which a node reads all of its logs, so that corruption is"
-        " found and repaired from other replicas; 0: none.",
+        "The time between rounds of scrubbing. In each round the node reads all its logs,"
+        " verifies their checksums, and repairs damage from other replicas. With 0, the node does"
+        " not scrub.",
         live=True,
     )
     scrub_bytes_per_second: int = setting(
         IntegerSetting(8 * MIB, 64 * KIB, 16 * GIB),
-        "How fast a round of scrubbing reads.",
+        "How fast the node reads while it scrubs. Raise it if a round takes too long, and lower"
+        " it if scrubbing slows clients down.",
         live=True,
     )
     shutdown_handover_ms: int = setting(
         IntegerSetting(5_000, 0, 60_000),
-        "Longest time that a node which stops spends on handing its leaderships over; 0: none.",
+        "The longest time that a stopping node spends on handing its leaderships to other nodes."
+        " With 0, it hands none over, and its partitions wait for an election.",
         live=True,
     )
     leader_return_ms: int = setting(
         IntegerSetting(10_000, 0, 3_600_000),
-        "How often a node looks for partitions whose preferred leader is another node that is"
-        " ready; found twice, they are handed to it. 0: never.",
+        "How often the node checks whether it leads partitions whose preferred leader is another"
+        " node that is ready. It hands a partition back when two checks in a row find that. With"
+        " 0, it never does.",
         live=True,
     )
     move_bytes_per_second: int = setting(
         IntegerSetting(64 * MIB, 0, 16 * GIB, unlimited=0),
-        "How fast this node copies to replicas that are new, all of them together; 0: as fast as"
-        " it can.",
+        "How fast this node copies data to all new replicas together. With 0, there is no limit."
+        " Lower it if moves slow clients down, and raise it if a copy cannot catch up with the"
+        " producers.",
         live=True,
     )
     balance_leaders: bool = setting(
         BooleanSetting(True),
-        "While this node leads the metadata: change which node of a partition is the preferred"
-        " leader, some at a time, so that all nodes are equally often. Turn it off where leaders"
-        " shall stay as `streamlog partition move` named them.",
+        "Whether the cluster gradually changes the preferred leaders of partitions, so that all"
+        " nodes lead equally many. Turn it off to keep leaders where `streamlog partition move`"
+        " put them. The value on the current metadata leader applies, so set it on all"
+        " controllers.",
         live=True,
     )
     balance_replicas: bool = setting(
         BooleanSetting(False),
-        "While this node leads the metadata: move replicas by itself, some at a time, so that all"
-        " nodes hold equally many. `streamlog cluster rebalance` shows and does the same when"
-        " asked.",
+        "Whether the cluster gradually moves replicas, so that all nodes hold equally many."
+        " `streamlog cluster rebalance` shows and makes the same moves on request. The value on"
+        " the current metadata leader applies, so set it on all controllers.",
         live=True,
     )
 

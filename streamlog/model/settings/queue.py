@@ -34,63 +34,91 @@ class QueueConfig:
 
     lease_ms: int = setting(
         IntegerSetting(30 * SECOND_MS, 100, DURATION_MS_MAX),
-        "How long a delivered message stays hidden from other workers.",
+        "How long a delivered message stays hidden from other workers. If the lease expires"
+        " before the worker settles the message or renews the lease, the delivery has failed. A"
+        " lower value recovers sooner from a dead worker.",
     )
     max_deliveries: int = setting(
         IntegerSetting(5, 1, 1_000, unlimited=UNLIMITED),
-        "A message that failed so often becomes a dead letter.",
+        "How many failed deliveries a message may have before it becomes a dead letter. It"
+        " applies only to a queue with a dead.letter.topic.",
     )
     dead_letter_topic: str = setting(
         TextSetting(""),
-        "Where dead letters go. Without one, messages are tried for ever and can not be rejected.",
+        "The topic that receives the queue's dead letters. If you leave it out, the Python"
+        " client, the command line, the console and Kafka share consumers set it to NAME.dlq and"
+        " create that topic. It is empty only if you set it to an empty string, or call the gRPC"
+        " method CreateQueue without it. A queue without a dead-letter topic retries its messages"
+        " forever, and workers cannot reject them.",
     )
     dead_letter_expired: bool = setting(
-        BooleanSetting(False), "Expired messages become dead letters, instead of being skipped."
+        BooleanSetting(False),
+        "Whether expired messages become dead letters instead of being skipped. It needs a"
+        " dead.letter.topic.",
     )
     backoff: str = setting(
         ChoiceSetting("exponential", ("exponential", "fixed")),
-        "Whether the delay after a nack doubles with each delivery.",
+        "How the delay before a retry grows. With exponential, it doubles with each delivery."
+        " With fixed, it stays at backoff.ms.",
     )
     backoff_ms: int = setting(
-        IntegerSetting(SECOND_MS, 0, DURATION_MS_MAX), "The delay after the first nack."
+        IntegerSetting(SECOND_MS, 0, DURATION_MS_MAX),
+        "How long a message waits for its retry after the first nack. A nack is a worker's"
+        " report that it failed to process the message.",
     )
     backoff_max_ms: int = setting(
-        IntegerSetting(HOUR_MS // 4, 0, DURATION_MS_MAX), "The delay doubles up to this."
+        IntegerSetting(HOUR_MS // 4, 0, DURATION_MS_MAX),
+        "The limit up to which the delay before a retry doubles.",
     )
     backoff_jitter_percent: int = setting(
-        IntegerSetting(20, 0, 100), "Up to so much is added to a delay at random."
+        IntegerSetting(20, 0, 100),
+        "The largest percentage that is added to each retry delay at random, so that messages"
+        " that failed together are not retried together.",
     )
     order: str = setting(
         ChoiceSetting("none", ("none", "key")),
-        "With key, a message waits until the earlier ones of its key are acknowledged or given up.",
+        "Whether messages with the same key are delivered one at a time. With key, a message"
+        " waits until all earlier messages with its key are acknowledged or given up. The order"
+        " holds within one partition and one priority level.",
     )
     max_open: int = setting(
         IntegerSetting(10_000, 1, 50_000),
-        "Messages that are leased, delayed, or read ahead; the rest waits in the topic. Each"
-        " priority level has an equal share, one at least.",
+        "The maximum number of messages that are leased, waiting for a retry, or read ahead."
+        " Further messages wait in the topic. Each priority level gets an equal share, and at"
+        " least one message. Raise it if many messages wait for a retry or behind one key.",
     )
     priority_levels: int = setting(
         IntegerSetting(1, 1, PRIORITIES),
-        f"Messages with a higher number in their header {PRIORITY_HEADER!r} go first; levels count"
-        " from 0. The topics are read once for each level.",
+        "The number of priority levels, which count from 0. Messages with a higher number in"
+        f" their {PRIORITY_HEADER!r} header are delivered first. The queue reads its topics once"
+        " per level, so use no more levels than you need.",
     )
     deliveries_per_second: int = setting(
-        IntegerSetting(UNLIMITED, 1, 1_000_000, unlimited=UNLIMITED), "To all workers together."
+        IntegerSetting(UNLIMITED, 1, 1_000_000, unlimited=UNLIMITED),
+        "The maximum number of deliveries per second to all workers together, including retries."
+        " Set it to protect a service that the workers call.",
     )
     breaker_percent: int = setting(
         IntegerSetting(90, 1, 100, unlimited=UNLIMITED),
-        "The queue pauses when so many of the last 100 messages have failed.",
+        "The threshold of the circuit breaker. When this many of the last 100 messages have"
+        " failed, the queue pauses for breaker.pause.ms. Set it to unlimited to turn the breaker"
+        " off.",
     )
     breaker_pause_ms: int = setting(
         IntegerSetting(30 * SECOND_MS, 100, DURATION_MS_MAX),
-        "For so long, or until the queue is altered.",
+        "How long the circuit breaker pauses the queue. Altering the queue ends the pause early.",
     )
     hold_retention: bool = setting(
         BooleanSetting(False),
-        "Keeps retention from deleting messages that the queue is not done with. The topics then"
-        " grow for as long as no worker runs. It needs ALTER_CONFIGS on the topics.",
+        "Whether the queue keeps retention from deleting messages that it has not finished. The"
+        " topics then grow for as long as no worker runs. The queue's owner needs the permission"
+        " ALTER_CONFIGS on the topics.",
     )
-    paused: bool = setting(BooleanSetting(False), "Nothing is delivered.")
+    paused: bool = setting(
+        BooleanSetting(False),
+        "Whether deliveries are paused. Producers can still send messages, which wait in the"
+        " topic.",
+    )
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> QueueConfig:

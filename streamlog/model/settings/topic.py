@@ -32,54 +32,68 @@ class TopicConfig:
 
     retention_ms: int = setting(
         IntegerSetting(7 * DAY_MS, 1, 100 * YEAR_MS, unlimited=UNLIMITED),
-        "Records older than this may be deleted, a whole segment at a time.",
+        "How long records are kept. The node deletes whole segments, so a record stays until all"
+        " records of its segment are older than this. Set it to unlimited to delete nothing by"
+        " age.",
     )
     retention_bytes: int = setting(
         IntegerSetting(UNLIMITED, 1, 2**62, unlimited=UNLIMITED),
-        "While a partition holds more than this, its oldest segments may be deleted.",
+        "How much data each partition keeps. While a partition holds more, the node may delete"
+        " its oldest segments. Set it to bound the topic's disk space.",
     )
     segment_bytes: int = setting(
         IntegerSetting(256 * MIB, 16 * KIB, GIB),
-        "A new segment file begins before the last one grows beyond this; a larger batch gets a"
-        " file of its own.",
+        "The maximum size of a segment file. A larger batch gets a file of its own. Retention"
+        " deletes whole segments, so a lower value frees space sooner but creates more files.",
     )
     segment_ms: int = setting(
         IntegerSetting(7 * DAY_MS, SECOND_MS, YEAR_MS),
-        "A new segment file begins when the last one is older than this.",
+        "How old a partition's newest segment file may get before the node starts a new one."
+        " Lower it for a topic with little traffic and a short retention.",
     )
     max_batch_bytes: int = setting(
         IntegerSetting(MIB, KIB, BATCH_BYTES_MAX),
-        "Largest batch that is accepted, as it is sent (compressed).",
+        "The size of the largest batch that the topic accepts, measured as it is sent, after"
+        " compression. A record must fit into one batch, so raise it for large records.",
     )
     message_timestamp_type: str = setting(
         ChoiceSetting("create", ("create", "append")),
-        "Whose clock stamps a record: the producer's (create) or the leader's (append).",
+        "Whose clock gives records their timestamps. With create, records keep the producer's"
+        " timestamp. With append, they get the time at which the leader appended them. Use append"
+        " if you cannot trust the producers' clocks.",
     )
     compression_type: str = setting(
         ChoiceSetting("producer", ("producer", "zstd", "none")),
-        "producer: batches are stored as they were sent; zstd: the leader compresses those that"
-        " came uncompressed; none: it stores them uncompressed.",
+        "How batches are stored. With producer, they are stored as they were sent. With zstd,"
+        " the leader compresses batches that arrive uncompressed. With none, the leader stores"
+        " all batches uncompressed.",
     )
     compression_level: int = setting(
         IntegerSetting(1, 1, 6),
-        "Of zstd, when the leader compresses. Higher levels cost its event loop more time.",
+        "The zstd level that the leader uses when it compresses batches. A higher level saves"
+        " space and costs the leader more CPU time.",
     )
     cleanup_policy: str = setting(
         ChoiceSetting("delete", ("delete",)),
-        "How old records go: whole segments beyond the retention are deleted.",
+        "How old records are removed. The only policy is delete, which deletes whole segments"
+        " that are beyond the retention. Compaction is not supported.",
     )
     message_timestamp_before_max_ms: int = setting(
         IntegerSetting(UNLIMITED, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
-        "A batch whose newest record is older than this on its arrival is refused.",
+        "How old the newest record of a batch may be when the batch arrives. The leader refuses"
+        " an older batch with INVALID_TIMESTAMP. Set it to catch producers that send seconds"
+        " instead of milliseconds.",
     )
     message_timestamp_after_max_ms: int = setting(
         IntegerSetting(UNLIMITED, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
-        "A batch with a record that is further in the future than this is refused.",
+        "How far in the future a record's timestamp may be. The leader refuses a batch with a"
+        " later record with INVALID_TIMESTAMP. Set it to catch producers whose clocks are wrong.",
     )
     deduplication_window_ms: int = setting(
         IntegerSetting(0, 0, YEAR_MS),
-        "For so long after a record is stored, its partition takes no other with the same"
-        " record_id. 0: records with an id are refused.",
+        "How long a partition remembers the record_id of a stored record. During that time it"
+        " stores no other record with the same id. With 0, the topic refuses records that have an"
+        " id. Set it longer than the time for which senders may retry.",
     )
 
     def __post_init__(self) -> None:

@@ -32,33 +32,47 @@ CODE_NAMES = {
 """Names of the canonical status codes that reasons use, by number."""
 
 _HEAD = """# Errors
+<!-- This page is generated from streamlog/model/errors.py. -->
 
-Generated from `streamlog/model/errors.py`; a test fails when it is stale.
+Every error that a node returns has a **reason**, such as NOT_LEADER. This page says what each reason means and what to do about it.
+Reasons are stable, so programs should decide by the reason. Messages are meant for people, and may change.
 
-Every error that a node tells has a stable **reason**. Inside streams it comes as
-`streamlog.v1.Error`; a call that fails as a whole ends with the status below and, in the trailer
-`grpc-status-details-bin`, a google.rpc.Status with an ErrorInfo (domain `streamlog`, the reason,
-the metadata) and, when a pause is asked for, a RetryInfo. Decide by the reason, else by the status;
-messages are for people and change.
+The Python client handles leader changes and most retries itself. Advice about resending batches or refreshing metadata is
+meant for programs that use the gRPC API directly. [Errors on the wire](#errors-on-the-wire) describes the format for them.
 
-- **retry**: the same request may succeed later; wait `retry_after_ms` (RetryInfo) or back off.
-- **effect** "none": definite, the request certainly changed nothing. "perhaps": indefinite, it may
-  have taken effect all the same.
-- An unknown reason is from a newer version: go by its status and its `retriable` flag.
-- **Fatal** for a connection is UNSUPPORTED_VERSION only; other errors leave the stream or the
-  connection usable, apart from the calls that they end.
+The table has these columns:
 
-A failed call without an ErrorInfo comes from gRPC, not from a node: UNAVAILABLE or CANCELLED (no
-connection, or it broke: indefinite, retry), DEADLINE_EXCEEDED (the client's own deadline:
-indefinite, retry), UNIMPLEMENTED (the node does not know the method: fatal), RESOURCE_EXHAUSTED
-(more calls at a time than a node takes; or a message that is too large for the one who gets it,
-with both sizes in the text: do not retry that unchanged, see [the limits](protocol.md#limits)).
+- **status** is the gRPC status code.
+- **retry** says whether the same request may succeed later. Wait for `retry_after_ms` if the error has it, and otherwise back off.
+- **effect** is "none" if the request certainly changed nothing. It is "perhaps" if the error is *indefinite*, which means that the
+  request may have taken effect anyway.
+"""
+
+_ON_THE_WIRE = """## Errors on the wire
+Inside a stream, an error arrives as a `streamlog.v1.Error` message. A call that fails as a whole ends with the reason's status code.
+Its trailer `grpc-status-details-bin` holds a `google.rpc.Status` with these details:
+
+- An `ErrorInfo` has the domain `streamlog`, the reason and the metadata. An error may carry any of the metadata keys that are listed for its reason.
+- A `RetryInfo` is present if the node asks for a pause.
+
+A reason that you do not know comes from a newer release. Decide by its status code and its `retriable` flag.
+Only UNSUPPORTED_VERSION is fatal for a connection. Any other error affects only its own request or call.
+
+A failed call without an `ErrorInfo` comes from gRPC itself:
+
+| status | cause | what to do |
+|---|---|---|
+| UNAVAILABLE or CANCELLED | There is no connection, or it broke. | Retry. The request may have taken effect. |
+| DEADLINE_EXCEEDED | The client's own deadline passed. | Retry. The request may have taken effect. |
+| UNIMPLEMENTED | The node does not know the method. | Do not retry. |
+| RESOURCE_EXHAUSTED | The node has too many concurrent calls. | Retry with backoff. |
+| RESOURCE_EXHAUSTED, with two sizes in the text | A message is too large for its receiver. | Do not resend it unchanged. See [the limits](protocol.md#limits). |
 """
 
 
 def render() -> str:
-    """The whole page."""
-    return "\n".join([_HEAD, _table(), *map(_section, Reason)])
+    """Return the page as Markdown."""
+    return "\n".join([_HEAD, _table(), *map(_section, Reason), _ON_THE_WIRE])
 
 
 def _table() -> str:

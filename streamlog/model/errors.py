@@ -55,226 +55,250 @@ class Reason(Enum):
     # Requests that are wrong in themselves.
     MALFORMED_MESSAGE = ReasonInfo(
         INVALID_ARGUMENT,
-        "The bytes are not a message of the expected type.",
-        "Compare the client's generated code with proto/ of this version.",
+        "The request's bytes are not a Protocol Buffers message of the expected type.",
+        "Check that the client's code was generated from the .proto files of this version.",
     )
     INVALID_REQUEST = ReasonInfo(
         INVALID_ARGUMENT,
-        "A field is missing, contradictory or out of its range.",
-        "The message names the field, its value and the range: correct the request.",
+        "A field of the request is missing, contradicts another field, or is out of range.",
+        "Correct the request. The message names the field, its value and the allowed range.",
         metadata=("field", "value", "minimum", "maximum", "partitions"),
     )
     UNSUPPORTED_VERSION = ReasonInfo(
         FAILED_PRECONDITION,
-        "Client and node share no protocol version, or a node does not know a newer node's command.",
-        "The message names both ranges: upgrade the older side.",
+        "The client and the node have no protocol version in common, or a node does not know a"
+        " command from a newer node.",
+        "Upgrade the older side. The message names the versions that each side supports.",
     )
     INVALID_TOPIC_NAME = ReasonInfo(
         INVALID_ARGUMENT,
-        "The name is not 1 to 249 characters of [a-zA-Z0-9._-], or is '.' or '..'.",
+        "The topic name is not valid. A name has 1 to 249 letters, digits, dots, underscores or"
+        " hyphens, all in ASCII, and is not `.` or `..`.",
         "Choose another name.",
         metadata=("name", "length"),
     )
     INVALID_CONFIG = ReasonInfo(
         INVALID_ARGUMENT,
-        "A setting is unknown, or its value out of its range.",
-        "configuration.md lists keys and ranges; `near` has the keys that look alike.",
+        "A setting is unknown, or its value is not allowed.",
+        "Look the setting up in [Configuration](configuration.md). For an unknown setting,"
+        " `near` lists similar names.",
         metadata=("key", "value", "allowed", "near"),
     )
     INVALID_PARTITION_COUNT = ReasonInfo(
         INVALID_ARGUMENT,
-        "The number of partitions is out of its range; partitions are never taken away.",
-        "Ask for `minimum` to `maximum` partitions.",
+        "The number of partitions is out of range. The partition count of a topic can grow, but"
+        " never shrink.",
+        "Ask for a number of partitions between `minimum` and `maximum`.",
         metadata=("value", "minimum", "maximum"),
     )
     INVALID_REPLICATION_FACTOR = ReasonInfo(
         INVALID_ARGUMENT,
-        "Fewer nodes are registered than replicas are wanted, or more than 7 are; or new partitions"
-        " would have no majority of live nodes, and so no leader.",
-        "Ask for `minimum` to `maximum` replicas, or start more nodes first.",
+        "The replication factor is above 7 or above the number of registered nodes. The error"
+        " also occurs when too few nodes are live to give the new partitions a majority, so that"
+        " they could not elect a leader.",
+        "Ask for a number of replicas between `minimum` and `maximum`, or start more nodes first.",
         metadata=("value", "minimum", "maximum", "nodes"),
     )
     # Who calls, and what it may.
     AUTHENTICATION_REQUIRED = ReasonInfo(
         UNAUTHENTICATED,
-        "The cluster serves only those who log in, and the call has no credentials.",
-        "Give the client a user and a password, an API key or a token: security-model.md.",
+        "The cluster requires a login, and the call has no credentials.",
+        "Give the client a user and password, an API key or a token. See [Manage users and"
+        " ACLs](../operators/users-and-acls.md).",
     )
     AUTHENTICATION_FAILED = ReasonInfo(
         UNAUTHENTICATED,
-        "The user, password, API key, token or certificate is wrong, or was revoked.",
-        "Correct the credentials. Which of these it is stands in the node's log only.",
+        "The user, password, API key, token or certificate is wrong or has been revoked.",
+        "Correct the credentials. Only the node's log says what was wrong with them.",
     )
     SESSION_EXPIRED = ReasonInfo(
         UNAUTHENTICATED,
         "The session token or JWT has expired, or the node has restarted since the login.",
-        "Log in again, or get a new JWT, and repeat the call. What an ended stream has not"
-        " answered may have taken effect.",
+        "Log in again or get a new JWT, and repeat the call. If the error ended a stream, its"
+        " unanswered requests may have taken effect.",
         retriable=True,
     )
     AUTHENTICATION_UNAVAILABLE = ReasonInfo(
         UNAVAILABLE,
-        "The node does not have the keys of the OpenID provider.",
-        "Try again. Operators: the node's log says why it can not fetch them.",
+        "The node cannot verify the JWT, because it does not have the OpenID provider's keys.",
+        "Retry after a pause. The node's log tells operators why it cannot fetch the keys.",
         retriable=True,
     )
     PERMISSION_DENIED = ReasonInfo(
         PERMISSION_DENIED,
-        "No ACL allows the operation, or one denies it. This does not say that the resource exists.",
-        "`streamlog access check` says why; `streamlog acl allow` grants it.",
+        "No ACL allows the operation, or an ACL denies it. The error does not reveal whether the"
+        " resource exists.",
+        "Run `streamlog access check` to see why, and `streamlog acl allow` to grant the"
+        " permission.",
         metadata=("principal", "operation", "resource_type", "name"),
     )
     QUOTA_EXCEEDED = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "The user is over a quota, and the call would have to wait for more than a second.",
-        "Repeat it after the pause that is asked for.",
+        "The user has exceeded a quota, and the call would have to wait for more than a second.",
+        "Retry after `retry_after_ms`.",
         retriable=True,
         metadata=("quota",),
     )
     UNKNOWN_ACCESS_ENTRY = ReasonInfo(
         NOT_FOUND,
-        "The cluster has no such user, API key, member of a role, ACL or quota.",
-        "The message names it; DescribeAccess lists those that there are.",
+        "The user, API key, role member, ACL or quota does not exist.",
+        "Check the entry that the message names. DescribeAccess lists the existing entries.",
     )
     USER_EXISTS = ReasonInfo(
         ALREADY_EXISTS,
-        "A user of this name exists.",
+        "A user with this name already exists.",
         "Choose another name, or change that user's password.",
     )
     # Topics and partitions.
     UNKNOWN_TOPIC = ReasonInfo(
         NOT_FOUND,
         "No topic has this name or id.",
-        "Create it, or ask for metadata again: a topic of the same name may have a new id. Right"
-        " after a topic was created another node may not know it yet.",
+        "Create the topic, or refresh the metadata, because a recreated topic has a new id. Just"
+        " after a topic is created, other nodes may not know it yet.",
         metadata=("topic", "member_id", "topic_id", "epoch", "partitions"),
     )
     UNKNOWN_PARTITION = ReasonInfo(
         NOT_FOUND,
-        "The topic has no partition of this number.",
-        "The message names the range; ask for metadata again.",
+        "The topic has no partition with this number.",
+        "Refresh the metadata, and use a partition in the range that the message names.",
         metadata=("value", "maximum", "partitions"),
     )
     TOPIC_EXISTS = ReasonInfo(
         ALREADY_EXISTS,
-        "A topic of this name exists.",
-        "After a CreateTopic whose outcome was unknown this is the success; else use another name.",
+        "A topic with this name already exists.",
+        "Use another name. If you repeated a CreateTopic call whose outcome was unknown, treat"
+        " this error as success.",
         metadata=("topic", "topic_id"),
     )
     INTERNAL_TOPIC = ReasonInfo(
         INVALID_ARGUMENT,
-        "Names that begin with '__' are the cluster's own topics.",
-        "Choose another name; what such a topic holds is changed by the calls that it serves.",
+        "Names that begin with `__` are reserved for internal topics. Users cannot create,"
+        " change, write to or delete them.",
+        "Choose another name. To change what an internal topic stores, use the calls for"
+        " consumer groups, queues or scheduled messages.",
         metadata=("topic",),
     )
     # Where to go.
     NOT_LEADER = ReasonInfo(
         UNAVAILABLE,
         "Another node leads the partition.",
-        "Send the same to `leader_address`, unless a leader of a term above `leader_term` is known"
-        " already.",
+        "Send the same request to `leader_address`, unless you already know a leader with a term"
+        " above `leader_term`.",
         retriable=True,
         metadata=("leader_node_id", "leader_address", "leader_term"),
     )
     LEADER_NOT_AVAILABLE = ReasonInfo(
         UNAVAILABLE,
-        "No leader is known: an election is under way, or the replica is being made.",
-        "Ask for metadata again after a pause, and send the same to the leader.",
+        "The node knows no leader for the partition. An election is in progress, or the replica"
+        " is still being created.",
+        "Refresh the metadata after a pause, and send the same request to the leader.",
         retriable=True,
     )
     LEADERSHIP_LOST = ReasonInfo(
         UNAVAILABLE,
-        "The leader stepped down before the batch was known to be committed.",
-        "Send the same batch, with the same producer id and sequence, to the new leader: it tells"
-        " whether it has it. Without a producer id, a retry may store it twice.",
+        "The leader stepped down before it knew whether the batch was committed.",
+        "Send the same batch to the new leader, with the same producer id and sequence number."
+        " The leader recognizes a batch that it already has. Without a producer id, a retry may"
+        " store the batch twice.",
         retriable=True,
         indefinite=True,
     )
     METADATA_UNAVAILABLE = ReasonInfo(
         UNAVAILABLE,
         "The metadata leader could not be reached.",
-        "Ask again after a pause, another node too: a node also answers this while it joins its"
-        " cluster and while it stops. A majority of the controllers must run.",
+        "Retry after a pause, and try another node too, because a node also returns this error"
+        " while it joins its cluster or stops. If the error persists, check that a majority of"
+        " the controllers is running.",
         retriable=True,
     )
     METADATA_OUTCOME_UNKNOWN = ReasonInfo(
         UNAVAILABLE,
-        "The change was passed on, but its outcome is not known.",
-        "Look whether it was made (DescribeTopic) before repeating it.",
+        "The change was forwarded to the metadata leader, but its outcome is not known.",
+        "Check whether the change was made, for example with DescribeTopic, before you repeat it.",
         retriable=True,
         indefinite=True,
     )
     # Batches.
     CORRUPT_BATCH = ReasonInfo(
         INVALID_ARGUMENT,
-        "The payload's checksum is wrong.",
-        "Make the batch again from its records. When it happens again, the client's packing of the"
-        " checksum is wrong (formats.md) or its memory is.",
+        "The batch's payload does not match its checksum.",
+        "Rebuild the batch from its records. If the error recurs, the client [encodes the"
+        " checksum](../internals/formats.md) wrongly, or its memory is faulty.",
     )
     INVALID_BATCH = ReasonInfo(
         INVALID_ARGUMENT,
-        "Header and content contradict each other, or a field is out of its range.",
-        "The message names the field, its value and the range: correct the client.",
+        "The batch's header contradicts its content, or a field is out of range.",
+        "Fix the client that built the batch. The message names the field, its value and the"
+        " allowed range.",
     )
     BATCH_TOO_LARGE = ReasonInfo(
         INVALID_ARGUMENT,
         "The batch is larger than the topic accepts.",
-        "Send fewer records in a batch, or raise the topic's max.batch.bytes.",
+        "Send fewer records per batch, or raise the topic's `max.batch.bytes`.",
         metadata=("max_batch_bytes",),
     )
     INVALID_TIMESTAMP = ReasonInfo(
         INVALID_ARGUMENT,
-        "The records of the batch are too old, or one is too far in the future, for their topic.",
-        "Timestamps are milliseconds since 1970: seconds look like January 1970. Or change the"
-        " topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms.",
+        "The batch's records are older than the topic allows, or one of them is too far in the"
+        " future.",
+        "Check that timestamps are in milliseconds since 1970, because a value in seconds looks"
+        " like January 1970. If they are correct, raise the topic's"
+        " `message.timestamp.before.max.ms` or `message.timestamp.after.max.ms`.",
         metadata=("timestamp_ms",),
     )
     MESSAGE_TOO_LARGE = ReasonInfo(
         INVALID_ARGUMENT,
-        "The message is larger than the node takes (message.bytes); or a record makes one that is"
-        " larger than the subscriber takes (`max_message_bytes` of its request).",
-        "Send less at once. A subscriber raises its own limit and tells the new one, or goes on at"
-        " the offset after `offset`: what is before it in the partition has come.",
+        "The request is larger than the node's `message.bytes`. In a Subscribe call, a record"
+        " needs a larger message than the request's `max_message_bytes` allows.",
+        "Send less data per request. As a subscriber, raise your gRPC limit and"
+        " `max_message_bytes`, or skip the record by continuing after `offset`. All earlier"
+        " records of the partition have been delivered.",
         metadata=("message_bytes", "max_message_bytes", "topic", "partition", "offset"),
     )
     CONDITION_FAILED = ReasonInfo(
         FAILED_PRECONDITION,
-        "expected_end_offset is not the partition's end.",
-        "Read what was written up to `end_offset`, decide again, and expect that.",
+        "The conditional write was refused, because `expected_end_offset` is not the partition's"
+        " end offset.",
+        "Read the new records up to `end_offset`. If the write is still appropriate, repeat it"
+        " with that offset as `expected_end_offset`.",
         metadata=("end_offset",),
     )
     OUT_OF_ORDER_SEQUENCE = ReasonInfo(
         FAILED_PRECONDITION,
-        "A batch of this producer is missing in between.",
-        "Send the batches from `expected_sequence` on again, in order; when one of them is given"
-        " up, go on with a new producer id.",
+        "The batch's sequence number leaves a gap, so an earlier batch of this producer is"
+        " missing.",
+        "Resend the batches in order, starting at `expected_sequence`. If you give one of them"
+        " up, continue with a new producer id.",
         metadata=("expected_sequence",),
     )
     DUPLICATE_SEQUENCE = ReasonInfo(
         FAILED_PRECONDITION,
-        "The sequence is older than the producer's last five batches, or cuts across one of them.",
-        "It was stored before, but where is not known any more. A client with at most five batches"
-        " in flight on a partition never gets this.",
+        "The batch's sequence number is older than the producer's last five batches, or the"
+        " batch partly overlaps one of them.",
+        "Do not resend the batch. It was stored before, but the leader no longer knows its"
+        " offset. A client that keeps at most five batches in flight per partition never gets"
+        " this error.",
         metadata=("expected_sequence",),
     )
     PRODUCER_FENCED = ReasonInfo(
         FAILED_PRECONDITION,
-        "A newer epoch of this producer id was seen.",
-        "Somebody else writes with this id: stop, or go on with a new producer id.",
+        "The leader has seen a newer epoch of this producer id, so another producer now uses the"
+        " id.",
+        "Stop the producer, or continue with a new producer id.",
         metadata=("producer_epoch",),
     )
     TOO_MANY_INFLIGHT = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "A producer may have five uncommitted batches on a partition.",
-        "Send the same again when an earlier one was answered.",
+        "The producer already has five uncommitted batches on this partition, which is the limit.",
+        "Resend the batch after an earlier one has been answered.",
         retriable=True,
     )
     # Reading.
     OFFSET_OUT_OF_RANGE = ReasonInfo(
         OUT_OF_RANGE,
-        "The offset is outside the log.",
-        "Go on from `log_start_offset` (records before it were deleted) or from `high_watermark`,"
-        " as the application decides.",
+        "The offset is before the start or beyond the end of the partition's log.",
+        "Continue from `log_start_offset` or from `high_watermark`, whichever suits the"
+        " application. Records before `log_start_offset` have been deleted.",
         metadata=(
             "log_start_offset",
             "high_watermark",
@@ -286,196 +310,215 @@ class Reason(Enum):
     )
     OFFSET_NOT_AVAILABLE = ReasonInfo(
         UNAVAILABLE,
-        "A new leader does not know yet how far the log is committed.",
-        "Ask again after the pause; it takes one round trip to a majority.",
+        "The partition's new leader does not yet know how far the log is committed.",
+        "Retry after a short pause. The leader needs one round trip to a majority of the replicas.",
         retriable=True,
     )
     CORRUPT_LOG = ReasonInfo(
         DATA_LOSS,
-        "Stored bytes fail their checksum here; another replica has them.",
-        "Ask for metadata again and read from the leader after a pause. Operators: the node's log"
-        " names the file.",
+        "Data that this node stores fails its checksum. Other replicas have their own copies.",
+        "Refresh the metadata after a pause, and read from the leader. The node's log names the"
+        " file, and operators can [follow the"
+        " repair](../operators/disks.md#respond-to-damaged-data).",
         retriable=True,
     )
     # Consumer groups.
     INVALID_GROUP_NAME = ReasonInfo(
         INVALID_ARGUMENT,
-        "The name is not 1 to 249 printable characters, or is '.' or '..'.",
+        "The consumer group's name is not valid. A name has 1 to 249 printable characters, and"
+        " is not `.` or `..`.",
         "Choose another name.",
         metadata=("name", "maximum", "length"),
     )
     INVALID_PATTERN = ReasonInfo(
         INVALID_ARGUMENT,
-        "The pattern of a subscription is none, or too large.",
-        "The message says where it goes wrong.",
+        "The subscription's topic pattern is not valid, or is too large.",
+        "Correct the pattern. The message says where the problem is.",
         metadata=("maximum", "pattern", "length", "at"),
     )
     UNKNOWN_ASSIGNOR = ReasonInfo(
         INVALID_ARGUMENT,
-        "No assignor has this name.",
-        "The message lists those that are known.",
+        "No partition assignor has this name.",
+        "Use one of the assignors that the message lists.",
         metadata=("assignor",),
     )
     UNKNOWN_GROUP = ReasonInfo(
         NOT_FOUND,
-        "There is no group of this name.",
-        "A group exists from its first member or committed offset on, until it is deleted or its"
-        " offsets expire.",
+        "No consumer group has this name.",
+        "Check the name. A consumer group exists from its first member or committed offset until"
+        " it is deleted or its offsets expire.",
         metadata=("group",),
     )
     UNKNOWN_MEMBER = ReasonInfo(
         NOT_FOUND,
-        "The member left, was expired or was replaced.",
-        "Drop all partitions without a commit, and join with a new member id and epoch 0.",
+        "The member has left the consumer group, has expired, or has been replaced.",
+        "Give up all partitions without committing, and join again with a new member id and"
+        " epoch 0.",
         metadata=("group", "member_id"),
     )
     STALE_MEMBER_EPOCH = ReasonInfo(
         FAILED_PRECONDITION,
-        "The member does not own the partition at the epoch that it names: it is fenced.",
-        "Drop what the newest assignment does not name. Nothing of the request counted.",
+        "The member is fenced, because it does not own the partition at the epoch in its"
+        " request. No part of the request took effect.",
+        "Give up every partition that is not in the member's newest assignment.",
         metadata=("member_id", "epoch", "maximum", "partitions"),
     )
     STALE_CATALOG = ReasonInfo(
         UNAVAILABLE,
-        "The coordinator's metadata is older than what the group was last decided on.",
-        "Send the same again after a pause.",
+        "The coordinator's topic metadata is older than the metadata that the consumer group has"
+        " already used.",
+        "Retry after a pause, so that the coordinator can catch up.",
         retriable=True,
         metadata=("value", "minimum"),
     )
     INSTANCE_ID_IN_USE = ReasonInfo(
         ALREADY_EXISTS,
         "Another member with this instance id is connected.",
-        "Stop one of the two, or give each an instance id of its own.",
+        "Stop one of the two members, or give each its own instance id.",
         retriable=True,
         metadata=("member_id", "instance_id"),
     )
     INCONSISTENT_GROUP_PROTOCOL = ReasonInfo(
         FAILED_PRECONDITION,
-        "The group's members speak another protocol, such as Kafka's classic one.",
-        "Stop them first, or use another group. A group keeps its offsets when its protocol changes.",
+        "The consumer group's members use another protocol, such as Kafka's classic protocol.",
+        "Stop those members first, or use another consumer group. A consumer group keeps its"
+        " offsets when its protocol changes.",
     )
     REBALANCE_IN_PROGRESS = ReasonInfo(
         FAILED_PRECONDITION,
-        "A group of Kafka's classic protocol rebalances.",
-        "Nothing: Kafka's clients join again, and no others are told this.",
+        "A consumer group that uses Kafka's classic protocol is rebalancing.",
+        "No action is needed. Only Kafka clients get this error, and they rejoin automatically.",
     )
     GROUP_FULL = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "The group has as many members as a group may have.",
-        "Stop some, or let each read more partitions.",
+        "The consumer group has the maximum number of members, or a classic Kafka group has"
+        " reached its limit on member metadata and assignments.",
+        "Run fewer members, and let each read more partitions.",
         retriable=True,
         metadata=("value", "maximum"),
     )
     GROUP_NOT_EMPTY = ReasonInfo(
         FAILED_PRECONDITION,
-        "The group has members.",
-        "Stop them first, or let a member commit.",
+        "The operation needs a consumer group without members, and this one has members.",
+        "Stop the members first. To commit offsets while they run, commit from a member.",
         retriable=True,
         metadata=("value", "maximum"),
     )
     GROUP_SUBSCRIBED = ReasonInfo(
         FAILED_PRECONDITION,
-        "Members of the group subscribe to the topic.",
-        "Stop them first, or reset the committed offsets instead.",
+        "The committed offsets cannot be deleted, because members of the consumer group"
+        " subscribe to the topic.",
+        "Stop the members first, or reset the committed offsets instead.",
         retriable=True,
         metadata=("members", "partitions"),
     )
     METADATA_TOO_LARGE = ReasonInfo(
         INVALID_ARGUMENT,
-        "The metadata of committed offsets is too large.",
-        "The message names size and bound.",
+        "The metadata that is attached to the committed offsets is too large.",
+        "Commit less metadata. The message names its size and the limit.",
         metadata=("value", "maximum"),
     )
     TOO_MANY_PARTITIONS = ReasonInfo(
         INVALID_ARGUMENT,
-        "A request names, or a group's subscriptions come to, more partitions than are allowed.",
-        "Split the request, or the group.",
+        "The request names too many partitions, or the consumer group's subscriptions cover too"
+        " many.",
+        "Split the request, or split the consumer group.",
         metadata=("value", "maximum"),
     )
     TOO_MANY_TOPICS = ReasonInfo(
         INVALID_ARGUMENT,
-        "A subscription names, or a group's subscriptions come to, more topics than are allowed.",
-        "Use a pattern, or split the group.",
+        "The subscription names too many topics, or the consumer group's subscriptions cover too"
+        " many.",
+        "Subscribe with a pattern instead of a long list, or split the consumer group.",
         metadata=("value", "maximum"),
     )
     TOO_MANY_PATTERNS = ReasonInfo(
         INVALID_ARGUMENT,
-        "The members of a group have more different patterns than are allowed.",
-        "Let them have the same pattern.",
+        "The consumer group's members use too many different topic patterns.",
+        "Give all members the same pattern.",
         metadata=("value", "maximum"),
     )
     TOO_MANY_GROUPS = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "The coordinator has as many groups as it may have.",
-        "Operators: delete groups that nobody uses.",
+        "The coordinator has reached its limit on consumer groups.",
+        "Delete consumer groups that are no longer used.",
         retriable=True,
         metadata=("maximum", "groups"),
     )
     TOO_MANY_COMMITS = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "The coordinator has as many committed offsets as it may have.",
-        "Operators: delete groups that nobody uses, or committed offsets of them.",
+        "The coordinator has reached its limit on committed offsets.",
+        "Delete consumer groups or committed offsets that are no longer used.",
         retriable=True,
         metadata=("value", "maximum"),
     )
     STREAM_REPLACED = ReasonInfo(
         ABORTED,
-        "The member opened another stream, which took this one's place.",
-        "Nothing, if it was the same process. Else two have one member id: draw them at random.",
+        "The member opened another stream, which replaced this one.",
+        "No action is needed if the same process opened it. Otherwise two processes share a"
+        " member id, so generate member ids at random.",
     )
     # Queues.
     UNKNOWN_QUEUE = ReasonInfo(
         NOT_FOUND,
-        "There is no queue of this name.",
+        "No queue has this name.",
         "Check the name, or create the queue.",
         metadata=("queue",),
     )
     QUEUE_EXISTS = ReasonInfo(
         ALREADY_EXISTS,
-        "A queue of this name exists, with another definition.",
-        "Alter it, or use another name.",
+        "A queue with this name already exists, and its definition is different.",
+        "Alter the existing queue, or use another name.",
         metadata=("queue",),
     )
     TOO_MANY_QUEUES = ReasonInfo(
         FAILED_PRECONDITION,
-        "The coordinator of this name has as many queues as it takes.",
-        "Delete queues that are not used.",
+        "The coordinator for this queue name has reached its limit on queues.",
+        "Delete queues that are no longer used.",
         metadata=("queue",),
     )
     SCHEDULE_FULL = ReasonInfo(
         FAILED_PRECONDITION,
-        "The topic's coordinator holds as many scheduled messages, or bytes of them, as it takes.",
-        "Cancel some, or wait until they are due. Keep large values elsewhere.",
+        "The topic's coordinator has reached its limit on the number or the total size of"
+        " scheduled messages.",
+        "Cancel some scheduled messages, or wait until they are due. Store large values"
+        " elsewhere, and schedule a reference to them.",
     )
     SCHEDULE_ID_IN_USE = ReasonInfo(
         ALREADY_EXISTS,
-        "The id belongs to a scheduled message with another record or time, or to a cancelled one.",
-        "Choose another id. One is free five minutes after its message was sent or cancelled.",
+        "The id belongs to a scheduled message with a different record or time, or to one that"
+        " was cancelled.",
+        "Choose another id. An id becomes free five minutes after its message was sent or"
+        " cancelled.",
     )
     # Limits and failures of the node.
     OVERLOADED = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "A bounded queue of the node is full.",
-        "Send the same again after the pause, with backoff.",
+        "The node has reached one of its limits on work in progress.",
+        "Retry the same request with backoff, and wait at least `retry_after_ms`. If the error"
+        " persists, see [Limits](limits.md).",
         retriable=True,
     )
     DISK_FULL = ReasonInfo(
         RESOURCE_EXHAUSTED,
-        "The leader's disk has no room for data.",
-        "Operators: make room; writing resumes by itself. Clients: retry with backoff.",
+        "The leader's disk has no room for new records.",
+        "Retry with backoff. An operator must [free disk"
+        " space](../operators/troubleshooting.md#disk_full), and writing then resumes"
+        " automatically.",
         retriable=True,
     )
     STORAGE_FAILED = ReasonInfo(
         UNAVAILABLE,
-        "The leader's disk failed; the node stops serving.",
-        "As LEADERSHIP_LOST: another node takes over.",
+        "The leader's disk has failed, and the node stops serving.",
+        "Retry as for [LEADERSHIP_LOST](#leadership_lost). Another replica takes over.",
         retriable=True,
         indefinite=True,
     )
     REQUEST_TIMED_OUT = ReasonInfo(
         DEADLINE_EXCEEDED,
-        "No majority answered in time.",
-        "As LEADERSHIP_LOST. Operators: a majority of the partition's nodes must run.",
+        "A majority of the replicas did not respond in time.",
+        "Retry as for [LEADERSHIP_LOST](#leadership_lost). If the error persists, check that a"
+        " majority of the partition's nodes is running.",
         retriable=True,
         indefinite=True,
     )
@@ -483,56 +526,61 @@ class Reason(Enum):
     CLUSTER_MISMATCH = ReasonInfo(
         FAILED_PRECONDITION,
         "The node belongs to another cluster.",
-        "Operators: name this cluster's controllers and the node's own data directory.",
+        "Check that the node's `controllers` are those of this cluster, and that it uses its own"
+        " data directory.",
         metadata=("cluster_id",),
     )
     NODE_ID_TAKEN = ReasonInfo(
         FAILED_PRECONDITION,
         "The node id is registered with another data directory.",
-        "Operators: start the node on its old directory; a blank disk needs a node id that was"
-        " never used.",
+        "Start the node on its original data directory. A node with an empty directory needs an"
+        " id that the cluster has never used.",
         metadata=("node_id", "directory_id"),
     )
     IDENTITY_IN_USE = ReasonInfo(
         FAILED_PRECONDITION,
-        "Another process that lives has this node's data directory, or a copy of it.",
-        "Operators: stop one of the two; a copy must never run beside its original, nor after it.",
+        "Another running process uses this node's data directory, or a copy of it.",
+        "Stop one of the two processes. Never run a copy beside its original, or after the"
+        " original has run again.",
         retriable=True,
         metadata=("node_id",),
     )
     RECOVERY_REFUSED = ReasonInfo(
         FAILED_PRECONDITION,
-        "A group is not forced to go on without its majority.",
-        "The message says why: a majority is alive as far as the node knows, or its own replica is"
-        " damaged, empty or no member. Where its replica would do, the metadata has the position of its"
-        " log. Operators: troubleshooting.md.",
+        "The node refused to force a partition or the metadata to continue without a majority."
+        " Either a majority is still alive as far as the node knows, or the node's own replica is"
+        " damaged, empty or not a member.",
+        "Read the cause in the message, and follow [the recovery"
+        " procedure](../operators/troubleshooting.md). If the node's replica is usable,"
+        " `end_term` and `end_offset` say where its log ends.",
         metadata=("end_term", "end_offset"),
     )
     # Changing a cluster.
     UNKNOWN_NODE = ReasonInfo(
         NOT_FOUND,
-        "No node of this id is registered.",
-        "The message lists those that are.",
+        "No node with this id is registered.",
+        "Use one of the node ids that the message lists.",
         metadata=("node_id",),
     )
     NODE_IN_USE = ReasonInfo(
         FAILED_PRECONDITION,
-        "The node still holds replicas, is a controller, or votes on the metadata until other"
-        " controllers do.",
-        "Operators: drain it, or name other controllers, and wait until that is done.",
+        "The node still holds replicas, is a controller, or still votes on the metadata until"
+        " the new controllers take over.",
+        "Drain the node or choose other controllers, and wait until that has finished.",
         metadata=("node_id", "partitions"),
     )
     MAJORITY_AT_RISK = ReasonInfo(
         FAILED_PRECONDITION,
-        "The change needs a majority that is not there, or would take one away.",
-        "Operators: bring nodes back, or add replicas, first. Where a majority is lost for good:"
-        " `streamlog partition force-recover`.",
+        "The change needs a majority of replicas that is not available, or it would leave a Raft"
+        " group without one.",
+        "First restart the missing nodes, or add replicas. If a majority is permanently lost,"
+        " use `streamlog partition force-recover`.",
         metadata=("node_id", "topic", "partition", "partitions"),
     )
     INTERNAL_ERROR = ReasonInfo(
         INTERNAL,
-        "A defect of the node.",
-        "Report it with the node's log, which has the details.",
+        "The node encountered a bug.",
+        "Report the bug, and include the node's log, which has the details.",
         indefinite=True,
     )
 

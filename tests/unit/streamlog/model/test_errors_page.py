@@ -60,7 +60,8 @@ def test_the_page_is_what_the_table_says() -> None:
     """A reason that the page lacks fails here; the module's docstring has the command."""
     assert PAGE.read_text() == render()
     assert [line[3:] for line in render().splitlines() if line.startswith("## ")] == [
-        reason.name for reason in Reason
+        *(reason.name for reason in Reason),
+        "Errors on the wire",
     ]
 
 

@@ -9,33 +9,42 @@ import sys
 
 from streamlog.model.access.rules import DELEGATIONS, KAFKA_RULES, RULES, Right, Usage
 
-_HEAD = """# Who may call what
+_HEAD = """# Permissions
+<!-- This page is generated from streamlog/model/access/rules.py. -->
 
-Generated from `streamlog/model/access/rules.py`, the table that nodes check by; a test fails when it is
-stale. [The security model](../explanation/security-model.md) says how rights are granted. Nodes may call everything.
+This page lists the permissions that each gRPC method and each Kafka API needs in a secured cluster.
+[Manage users and ACLs](../operators/users-and-acls.md) shows how to grant them, and
+[the security model](../explanation/security-model.md) explains how they are checked.
 
-- **Needs**: without one of these the call is refused. The field of the request names the resource.
-- **For each entry**: an entry without this right is refused alone, or left out of the answer.
-- **Quota**: what counts besides `calls_per_second`. Changes are written to the audit log.
+A permission is an operation on a type of resource, such as READ on a topic. The resource type *group* covers both consumer groups
+and queues, so a queue named `jobs` uses the ACLs of the group `jobs`.
 
-An API of Kafka that does the work of a native method, as CreateTopics that of CreateTopic, is also under
-that method's rule.
+| column | meaning |
+|---|---|
+| callers | Who may call the method: *anybody*, even without a login; *users* who have logged in; or only *nodes*, which present a node's certificate. Nodes may call every method. |
+| needs | The caller needs all these permissions, or the whole call is refused. The request field in parentheses names the resource. |
+| for each entry | The node checks this permission for each topic or group separately. It refuses only that entry, or leaves it out of the response. |
+| quota | Every call counts toward the quota `calls_per_second`, and also toward the quota named here. Calls that count as changes are written to the audit log. |
+
+A Kafka API that does the work of a native method also needs that method's permissions, even if its own row is empty.
+For example, Kafka's CreateTopics needs the permissions of CreateTopic.
 """
 _DELEGATIONS = """## Work on a user's behalf
 
-This work continues after the call that asked for it has ended. The owner's permissions are checked
-each time that it is done. While the owner lacks one, the work is held, or a move task fails. That drops no message.
-Whoever creates or alters a queue needs all the permissions that the queue uses afterwards.
+This work continues after the call that asked for it has ended. The cluster checks the owner's permissions each time it does the work.
+While the owner lacks a permission, the work waits, except that a move task fails. No message is lost in either case.
+
+To create or alter a queue, a user needs all the permissions that the queue will use.
 
 | work | whose permissions | needs |
 |---|---|---|"""
 
 
 def render() -> str:
-    """The page."""
+    """Return the page as Markdown."""
     lines = [_HEAD]
     for service, rules in {**RULES, "Kafka": KAFKA_RULES}.items():
-        lines += [f"## {service}", "", "| method | for | needs | for each entry | quota |"]
+        lines += [f"## {service}", "", "| method | callers | needs | for each entry | quota |"]
         lines.append("|---|---|---|---|---|")
         for method, rule in rules.items():
             needs = ", ".join(map(_text, rule.needs))
@@ -51,7 +60,7 @@ def render() -> str:
 
 def _text(right: Right) -> str:
     field = f" ({right.field})" if right.field else ""
-    return f"{right.resource_type.name.lower()} {right.operation.name}{field}"
+    return f"{right.operation.name} on {right.resource_type.name.lower()}{field}"
 
 
 if __name__ == "__main__":

@@ -186,7 +186,7 @@ def test_verify_tells_before_the_start(
         cases[case][0](directory, foreign)
     code = 0
     try:
-        build()(["log", "verify", str(directory), "-o", "json"], standalone_mode=False)
+        build(["log"])(["log", "verify", str(directory), "-o", "json"], standalone_mode=False)
     except CommandFailed as failure:
         code = failure.exit_code
     report = json.loads(capsys.readouterr().out)
@@ -206,11 +206,11 @@ def test_verify_leaves_a_running_node_alone(
     try:
         node.until_healthy()
         with pytest.raises(CommandFailed, match=f"process {node.process.pid}"):  # type: ignore[union-attr]
-            build()(["log", "verify", str(node.directory)], standalone_mode=False)
+            build(["log"])(["log", "verify", str(node.directory)], standalone_mode=False)
         assert node.stop() == 0
     finally:
         node.kill()
-    build()(["log", "verify", str(node.directory), "-o", "json"], standalone_mode=False)
+    build(["log"])(["log", "verify", str(node.directory), "-o", "json"], standalone_mode=False)
     verdicts = json.loads(capsys.readouterr().out)["sum"].keys()
     assert verdicts <= {"ok", "normal after a crash", "rebuilt at next start"}
 

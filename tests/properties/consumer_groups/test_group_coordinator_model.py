@@ -14,6 +14,7 @@ from hypothesis.stateful import (
 
 from tests.properties.consumer_groups.group_walk import walk
 from tests.properties.consumer_groups.group_world import World
+from tests.support.tiers import tiered
 
 WHICH = st.integers(0, 11)
 GROUP = st.integers(0, 1)
@@ -158,11 +159,11 @@ class GroupLives(RuleBasedStateMachine):
             self.world.check()
 
 
-TestGroupLives = GroupLives.TestCase
+TestGroupLives = pytest.mark.long(GroupLives.TestCase)
 TestGroupLives.settings = SETTINGS
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", tiered(range(40), quick=5))
 def test_long_lives_keep_the_rules_too(seed: int) -> None:
     """200 steps each; `walk(SEED)` replays one."""
     walk(seed)

@@ -14,6 +14,8 @@ from jepsen_like.checkers import CHECKERS, check
 from jepsen_like.checkers.evidence import Evidence, Send
 from jepsen_like.checkers.history import Operation
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 2
 PRODUCERS = ("sure1", "sure2", "plain")
 CONSUMERS = ("reader1", "reader2")

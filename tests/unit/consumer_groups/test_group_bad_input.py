@@ -260,6 +260,7 @@ LIMITS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", LIMITS, ids=lambda reason: reason.name)
 def test_limits_are_kept(reason: Reason, monkeypatch: pytest.MonkeyPatch) -> None:
     """One too many is refused by name."""

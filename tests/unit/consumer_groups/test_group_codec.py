@@ -140,6 +140,7 @@ def test_a_record_is_itself_after_a_way_through_bytes(record: Record) -> None:
     assert encode_record(again) == data
 
 
+@pytest.mark.long
 @settings(max_examples=150, deadline=None)
 @given(history=st.lists(records, max_size=25))
 def test_replay_takes_any_record_in_any_state(history: list[Record]) -> None:

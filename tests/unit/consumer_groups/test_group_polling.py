@@ -10,6 +10,7 @@ from consumer_groups.commands import Poll
 from consumer_groups.coordinator.codec import decode_snapshot, encode_snapshot
 from consumer_groups.errors import GroupError
 from consumer_groups.types import NO_EPOCH, MemberInfo, Subscription
+from tests.support.tiers import tiered
 from tests.unit.consumer_groups.group_bench import NAME, A, B, C, GroupBench, orders, positions
 
 
@@ -56,7 +57,7 @@ class Client:
         return self
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", tiered(range(30), quick=5))
 def test_no_partition_has_two_readers_and_all_have_one_in_the_end(seed):
     rng, bench = Random(seed), GroupBench()
     clients = [Client(bench, name).step() for name in "xyz"]

@@ -214,6 +214,7 @@ def port() -> Iterator[int]:
     server.server_close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("status", "code"), [(200, 0), (503, 1), (404, 1)])
 def test_the_health_check_asks_the_node(
     port: int, status: int, code: int, monkeypatch: pytest.MonkeyPatch

@@ -154,6 +154,7 @@ def certs(tmp_path, monkeypatch):
     return NodeConfig(certs_dir=".")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", PASTED)
 def test_pem_files(certs, how):
     """A CA is always repaired. OpenSSL opens a certificate and its key itself."""

@@ -241,6 +241,7 @@ def is_caught() -> bool:
     return False
 
 
+@pytest.mark.long
 def test_an_older_assignment_that_undoes_a_newer_one_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -77,6 +78,7 @@ def test_removals_are_not_kept_for_ever_for_a_silent_peer() -> None:
 STEPS = st.sampled_from(["add", "add", "remove", "send", "receive", "answer", "lose", "forget"])
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(STEPS, st.integers(0, 3)), min_size=30), st.booleans())
 def test_the_receiver_agrees_only_to_a_set_that_the_sender_had(steps, knows_changes) -> None:
     """Whatever is lost, late or forgotten, and with a receiver of a release that knows no changes;

@@ -349,6 +349,7 @@ async def test_messages_outlive_the_end_of_the_call(channel: Channel, name: str)
     assert (await failure_of(stream.send(b"too late"))).code in GONE
 
 
+@pytest.mark.long
 async def test_a_slow_reader_holds_its_sender_back(
     channel: Channel, recorder: Recorder, name: str
 ) -> None:
@@ -551,6 +552,7 @@ async def test_a_message_over_the_limit(server: tuple[Listener, Channel], name: 
     await generous.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["x", "Öl", "漢", "100 % "])
 async def test_long_texts_do_not_break_the_trailers(channel: Channel, name: str, text: str) -> None:
     """A status message of any length arrives, cut, with its code."""

@@ -505,6 +505,7 @@ async def test_a_slow_reader_bounds_both_ends(node: Node) -> None:
     assert node.ended.get_nowait() == "done"
 
 
+@pytest.mark.long
 async def test_unread_messages_are_bounded(node: Node) -> None:
     """Reading stops at the bound of bytes or of messages, and goes on when half is received."""
     for size, count in ((50_000, 200), (1, 20_000)):

@@ -202,6 +202,7 @@ async def lives(stream: ClientStream) -> bool:
     return False
 
 
+@pytest.mark.long
 async def test_every_mixed_state_of_a_rolling_change(world: World) -> None:
     """Whatever each bind speaks: TLS where both have it, and no way between off and required."""
     states = list(product(MODES, ("grpc", "grpc-tls")))
@@ -256,6 +257,7 @@ async def test_clear_text_and_older_tls_are_refused(world: World) -> None:
     await world.logs("it speaks clear text, and peer.tls is required")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", NO_NODES)
 async def test_nothing_is_sent_to_who_is_no_node(world: World, kind: str) -> None:
     """PeerEndpoint may tell any port."""
@@ -348,6 +350,7 @@ async def test_a_handshake_has_its_time(world: World, sent: bytes) -> None:
     await world.logs("no handshake within 100 ms")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bound", ["HANDSHAKES_MAX", "HANDSHAKES_PER_ADDRESS_MAX"])
 @pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
 async def test_stalled_handshakes_give_way_to_nodes(
@@ -367,6 +370,7 @@ async def test_stalled_handshakes_give_way_to_nodes(
     assert world.reasons() == ["too many handshakes are under way"]
 
 
+@pytest.mark.long
 async def test_a_burst_of_calls_takes_turns(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """As when many subscribers start: a node does not crowd its own handshakes out."""
     monkeypatch.setattr(peer_acceptor, "HANDSHAKES_PER_ADDRESS_MAX", 3 * OPENING_MAX)
@@ -402,6 +406,7 @@ async def test_connections_that_end_in_order_leave_nothing(world: World) -> None
     await until(lambda: not (caller.network.trust._verified or called.network.trust._verified))
 
 
+@pytest.mark.long
 async def test_certificates_and_cas_change_without_a_restart(world: World) -> None:
     """Node by node. Streams stand until their CA is dropped; then the old key is of no use."""
     one, two = await world.node(1), await world.node(2)

@@ -70,6 +70,7 @@ def test_profiles_and_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert complete_keys("retention.m") == ["retention.ms"]
 
 
+@pytest.mark.long
 def test_bash_completes(tmp_path: Path) -> None:
     """The script that is installed works in the shell: a profile's name, and a file."""
     environment = {

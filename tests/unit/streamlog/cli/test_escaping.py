@@ -40,6 +40,7 @@ def test_joiners_stay_only_where_a_script_or_an_emoji_needs_them():
     assert printable("é\u200d\u200dé é\ufe0f\ufe0f") == "é\\u200d\\u200dé é\ufe0f\\ufe0f"
 
 
+@pytest.mark.long
 @given(st.text())
 def test_json_stays_the_same_json(text):
     assert json.loads(printable(json.dumps(text, ensure_ascii=False))) == text

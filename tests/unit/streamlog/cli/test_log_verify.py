@@ -79,7 +79,7 @@ def verify(capsys: pytest.CaptureFixture[str], *paths: Path) -> tuple[int, dict[
     """Exit code and report."""
     code = 0
     try:
-        build()(["log", "verify", *map(str, paths), "-o", "json"], standalone_mode=False)
+        build(["log"])(["log", "verify", *map(str, paths), "-o", "json"], standalone_mode=False)
     except CommandFailed as failure:
         code = failure.exit_code
     return code, json.loads(capsys.readouterr().out or "{}")
@@ -550,7 +550,7 @@ def test_a_table_for_people(
     directory = copy(stopped)
     (directory / LOG / base(21)).unlink()
     with pytest.raises(CommandFailed, match=r"1 of .* findings is damage"):
-        build()(["log", "verify", str(directory)], standalone_mode=False)
+        build(["log"])(["log", "verify", str(directory)], standalone_mode=False)
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split() == ["file", "what", "verdict", "next"]
     assert base(21) in lines[-2]
@@ -568,7 +568,7 @@ def test_a_running_node_is_left_alone(
         fcntl.flock(lock, fcntl.LOCK_EX)
         for path in (directory, directory.parent):
             with pytest.raises(CommandFailed, match=r"a node runs .*process 4711.*Stop it") as told:
-                build()(["log", "verify", str(path)], standalone_mode=False)
+                build(["log"])(["log", "verify", str(path)], standalone_mode=False)
             assert told.value.exit_code == EXIT_USAGE
     code, report = verify(capsys, directory.parent)
     assert code == 0
@@ -579,7 +579,7 @@ def test_a_wrong_directory(tmp_path: Path) -> None:
     """It is said what was expected."""
     (tmp_path / "holiday.jpg").write_bytes(b"jpg")
     with pytest.raises(CommandFailed, match=r"node\.identity, cluster\.state, journal/") as told:
-        build()(["log", "verify", str(tmp_path)], standalone_mode=False)
+        build(["log"])(["log", "verify", str(tmp_path)], standalone_mode=False)
     assert told.value.exit_code == EXIT_USAGE
 
 

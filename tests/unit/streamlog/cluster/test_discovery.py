@@ -37,6 +37,7 @@ def restarted(world, controllers) -> None:
         world.cluster.start(node)
 
 
+@pytest.mark.long
 def test_nodes_that_were_formed_apart_do_not_go_on_side_by_side(world):
     """Each names the other cluster, and says how to make one of them; a cluster goes on."""
     every = tuple((number, node.address) for number, node in world.cluster.nodes.items())
@@ -72,6 +73,7 @@ class Four(NodeWorld):
         super().__init__(nodes=4)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [Four], indirect=True)
 def test_a_removed_node_ends_and_says_why(world):
     """Nobody tells it anything any more: it asks. The others, which hold as little, go on."""

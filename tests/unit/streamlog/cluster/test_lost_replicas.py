@@ -184,6 +184,7 @@ def test_an_only_replica_waits_for_an_operator(world: World) -> None:
     world.wait(lambda: values_of(again, again.host.groups[group_id]) == [*kept, b"later"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [4], indirect=True)
 def test_a_lost_majority_is_not_replaced_but_given_up(world: World) -> None:
     """Two of three are lost at once: no vote of theirs counts, and nothing is deleted. An operator
@@ -219,6 +220,7 @@ def test_a_lost_majority_is_not_replaced_but_given_up(world: World) -> None:
         assert values_of(node, node.host.groups[group_id]) == values
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [5], indirect=True)
 def test_lost_replicas_are_not_taken_for_alive(world: World) -> None:
     """A majority of a partition is lost while the metadata lives on, and nodes live whose replicas

@@ -225,6 +225,7 @@ def test_replication_factors_out_of_range(factor: int, nodes: int, highest: int)
     assert f"{nodes} nodes" in error.message
 
 
+@pytest.mark.long
 def test_the_clusters_partitions_are_bounded() -> None:
     """The eleventh topic of 10,000 partitions does not fit."""
     bench = Bench(1)

@@ -68,6 +68,7 @@ def vote(world: NodeWorld, *numbers: int) -> None:
     world.wait(has_come)
 
 
+@pytest.mark.long
 def test_voters_that_are_not_configured_find_each_other(world: NodeWorld) -> None:
     """They are most of the voters; the only configured one stays away. Where they are stands in
     the metadata alone, of which nothing is known to be committed before one of them leads."""

@@ -71,6 +71,7 @@ def scrape(world: GroupWorld, number: int) -> dict[str, Series]:
     return found
 
 
+@pytest.mark.long
 def test_the_coordinator_tells_of_its_groups(world: GroupWorld) -> None:
     """Phases, members, commits, rebalances by cause, and the lag of each partition wherever its
     leader is; other nodes tell of none."""
@@ -124,6 +125,7 @@ def wait_for_unmeasured(world: GroupWorld, number: int, *, some: bool) -> None:
     raise AssertionError("it never came to hold")
 
 
+@pytest.mark.long
 def test_a_leader_that_does_not_answer_leaves_its_lag_unknown(world: GroupWorld) -> None:
     """It is counted as such, the others' lag is told, and it is known again when it answers."""
     topic = world.call(
@@ -158,6 +160,7 @@ def test_a_leader_that_does_not_answer_leaves_its_lag_unknown(world: GroupWorld)
     wait_for_unmeasured(world, coordinator, some=False)
 
 
+@pytest.mark.long
 def test_alarms_are_told_in_the_log_and_the_metrics(
     world: GroupWorld, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -229,6 +232,7 @@ def test_positions_beyond_the_bound_are_counted(
     assert set(survey.members.values()) == {1}
 
 
+@pytest.mark.long
 def test_nobody_looks_when_that_is_wanted(quiet_world: GroupWorld) -> None:
     """groups.survey.ms 0: no rounds, and no stale numbers; what is counted is counted."""
     world = quiet_world

@@ -183,6 +183,7 @@ def test_what_was_written_and_read_is_told_by_the_nodes_that_did_it(world: World
             assert {name, f"{name}_count"} & families, name
 
 
+@pytest.mark.long
 def test_damage_is_told_from_when_it_is_found_until_it_is_mended(world: World) -> None:
     """No replica is at hand while the node is cut off; what it says of it by itself, and what it
     read meanwhile, is in its metrics. The others tell of none."""
@@ -266,6 +267,7 @@ def test_a_node_that_is_cut_off_is_not_ready_and_the_others_name_it(world: World
     assert world.metrics(1)["streamlog_replication_lag_records", "3"] == 0
 
 
+@pytest.mark.long
 def test_a_node_that_comes_back_is_ready_only_when_it_has_caught_up(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -335,6 +337,7 @@ def test_a_node_that_stops_says_so_before_it_hands_over(world: World) -> None:
     assert first == (503, ["the node is stopping"], True)
 
 
+@pytest.mark.long
 def test_what_operators_wish_and_what_follows_is_told(world: World) -> None:
     """A node in maintenance, partitions that are on their way, and what the leaders copied for
     them; every node tells the same of the wishes."""

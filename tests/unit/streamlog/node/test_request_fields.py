@@ -25,6 +25,7 @@ async def through_the_gate(method: str, request: bytes) -> bytes:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "fields"),
     [

@@ -102,6 +102,7 @@ def world() -> Iterator[World]:
         made.dispose()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_leader_whose_clock_is_ahead_deletes_nothing(world: World, *, restarts: bool) -> None:
     """Neither when it jumps, nor when it was so from the start on; it says what is wrong. Set right, it
@@ -150,6 +151,7 @@ def test_nodes_that_can_not_tell_say_so(world: World) -> None:
     assert "behind that of most nodes" in world.reasons(one)[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead_ms", [30 * DAY_MS, -EPOCH_MS])
 def test_a_leader_with_a_wrong_clock_stamps_with_the_time_of_the_others(
     world: World, ahead_ms: int

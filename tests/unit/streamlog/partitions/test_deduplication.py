@@ -140,6 +140,7 @@ def test_a_longer_window_brings_ids_back(make):
     assert world.send("a") == first
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_ids_are_stored_once_whatever_fails(make, seed):
     world, rng, told = make(nodes=3, window="1h"), Random(seed), []

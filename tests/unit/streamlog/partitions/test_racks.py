@@ -27,6 +27,7 @@ from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchReques
 from tests.support.kafka_batches import read_batches
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.kafka_world import ClosedKafkaWorld
+from tests.support.tiers import tiered
 
 GO_BACK = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
@@ -226,7 +227,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", tiered(FAULTS, quick=1))
 def test_readers_go_back_to_the_leader_and_return_later(world, monkeypatch, fault):
     begin, heal = FAULTS[fault]
     world.consume()
@@ -252,6 +253,7 @@ def test_a_follower_whose_leader_does_not_answer_it_serves_nobody(world, monkeyp
     assert not world.partition(2).is_watched
 
 
+@pytest.mark.long
 def test_a_reader_that_comes_back_is_kept_by_the_leader(world, monkeypatch):
     redirected = []
     for turn in range(10):

@@ -9,6 +9,7 @@ from streamlog.model.cluster_version import QUEUES
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.queue_world import values
+from tests.support.tiers import tiered
 
 ENDS = "acknowledged", "dead_letters", "expired", "deleted", "purged", "filtered"
 
@@ -92,7 +93,7 @@ def test_what_was_trimmed_before_the_queue_existed_is_in_no_count(world):
     assert (counted(world), world.status().totals.deleted) == (1, 0)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", tiered(range(12), quick=2))
 def test_the_counts_add_up_whatever_happens(world, seed):
     """A trim takes an offset itself, and only those offsets may be counted too much."""
     chance, sent, trims, bases = random.Random(seed), 0, 0, []
@@ -207,6 +208,7 @@ def test_the_used_share_of_retention_is_reported_by_size(world):
     assert 70 <= listed.status.retention_used_percent <= 85
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_a_queue_holds_retention_back_until_it_is_done(make_world, nodes):
     world = make_world(nodes=nodes, retention_check_ms=500)

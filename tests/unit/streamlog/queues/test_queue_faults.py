@@ -52,6 +52,7 @@ def recover(world, topic):
     world.call("ForceRecoverPartition", "", 4, topic=topic, node_id=4, accept_data_loss=loss)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 30])
 def test_offsets_that_a_recovery_gives_anew_are_read_anew(make_world, count):
     world = make_world(nodes=6)
@@ -74,6 +75,7 @@ def test_offsets_that_a_recovery_gives_anew_are_read_anew(make_world, count):
     assert world.status().totals.deleted == 20
 
 
+@pytest.mark.long
 def test_a_recovered_coordinator_repeats_neither_batch_nor_receipt(make_world):
     world = make_world(nodes=6)
     world.create()

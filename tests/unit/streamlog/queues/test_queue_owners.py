@@ -99,6 +99,7 @@ def test_a_held_queue_does_not_reveal_what_its_filters_would_pass(world):
     assert (status.ready, status.unread, status.totals.filtered) == (0, 2, 0)
 
 
+@pytest.mark.long
 def test_the_owner_survives_snapshots_and_the_loss_of_every_node(make_world):
     world = make_world(nodes=3, snapshot_records=10)
     create(world, world.user("alice", *EVERYTHING))

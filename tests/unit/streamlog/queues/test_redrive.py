@@ -77,6 +77,7 @@ def test_a_deleted_topic_is_forgotten(world):
     assert not world.parts(1).queues.coordinators.coordinators()[0].state["q"].resolved
 
 
+@pytest.mark.long
 def test_offsets_that_a_recovery_gives_anew_are_not_resolved(make_world):
     world = make_world(nodes=6)
     kept = die(world, b"kept")

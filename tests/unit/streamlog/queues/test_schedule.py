@@ -12,6 +12,7 @@ from streamlog.queues.schedule import decisions, sorted_items
 from streamlog.queues.schedule.sorted_items import SortedItems
 from streamlog.v1.schedule_service_pb2 import ScheduleState
 from tests.support.simulated.queue_world import values
+from tests.support.tiers import tiered
 
 DAY_MS = 86_400_000
 
@@ -99,7 +100,7 @@ def test_they_are_on_time_in_the_partitions_of_their_keys(make_world, failover):
 
 
 @pytest.mark.parametrize("step", ["pending", "began", "half stored", "stored", "sent"])
-@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("nodes", tiered([1, 3], quick=1))
 def test_each_is_stored_once_whenever_the_coordinator_dies(make_world, monkeypatch, nodes, step):
     world = make_world(nodes=nodes, partitions=2, snapshot_records=10)  # The round is the tenth.
     append = Logs.append

@@ -152,6 +152,7 @@ def test_a_node_sends_nothing_for_a_user_until_its_metadata_has_caught_up(world)
     assert values(stored(world)) == [b"m"]
 
 
+@pytest.mark.long
 def test_a_hold_survives_a_failover_and_catches_a_round_that_could_not_be_sent(make_world):
     world = make_world(nodes=3)
     made = world.call("CreateTopic", world.admin, name="u", partition_count=1, replication_factor=1)

@@ -109,6 +109,7 @@ def check_image(image: SimDisk, before: list[Entry], keep: int) -> None:
     run(work())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_power_cut_during_recovery_after_a_kill_loses_nothing(seed: int) -> None:
     """Recovery writes again, durably, what it read, before it cuts a file on its word."""

@@ -27,6 +27,7 @@ from streamlog.client import (
 )
 from streamlog.model.access.rules import RULES, Callers
 from tests.support.simulated.client_world import ClientWorld, simulated
+from tests.support.tiers import tiered
 
 RULE = {
     name: rule
@@ -165,7 +166,7 @@ async def carry_out(name: str, client: Client, address: str) -> Any:
                 raise
 
 
-@pytest.mark.parametrize("as_node", [False, True], ids=["user", "node"])
+@pytest.mark.parametrize("as_node", tiered([False, True], quick=1), ids=["user", "node"])
 @pytest.mark.parametrize("name", CALLS)
 @simulated
 async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(

@@ -19,6 +19,7 @@ def world() -> Iterator[ConsumerWorld]:
         yield made
 
 
+@pytest.mark.long
 def test_a_reader_is_told_of_damage_that_lasts(
     world: ConsumerWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -78,6 +78,7 @@ def rows(columns):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("append_time", [False, True])
 @given(shapes=RECORDS, dense=st.booleans(), skipped=st.integers(0, 3))
 def test_decoding_is_the_inverse_of_encoding(

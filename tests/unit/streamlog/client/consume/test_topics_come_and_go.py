@@ -55,6 +55,7 @@ def test_who_assigned_a_deleted_topic_is_told_until_it_assigns_anew(world: Consu
     reader.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("away", [False, True])
 def test_a_member_goes_on_with_the_new_topic(world: ConsumerWorld, away: bool) -> None:
     """From its start, whatever the policy; also when its session ended while there was none."""

@@ -42,6 +42,7 @@ def fail(reader: Reader) -> None:
     reader.complete(reader.consumer.__aexit__(LookupError, error, None))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", [fail, Reader.close])
 def test_a_commit_of_all_that_is_in_hand_stays(reader: Reader, end: Callable[..., None]) -> None:
     """While the application rests, and after any end."""
@@ -53,6 +54,7 @@ def test_a_commit_of_all_that_is_in_hand_stays(reader: Reader, end: Callable[...
     assert reader.committed_after_close()[0] == position
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", [fail, Reader.close])
 def test_a_commit_of_some_that_is_in_hand_stays(reader: Reader, end: Callable[..., None]) -> None:
     """Each record committed after it was handled, forwards or back: the automatic commit goes on
@@ -71,6 +73,7 @@ def test_a_commit_of_some_that_is_in_hand_stays(reader: Reader, end: Callable[..
     again.close()
 
 
+@pytest.mark.long
 def test_a_seek_back_is_committed_once_it_is_read_on(reader: Reader) -> None:
     """It is meant to be."""
     reader.complete(reader.consumer.commit())

@@ -157,6 +157,7 @@ def test_a_function_may_say_what_is_a_dead_letter(world: ConsumerWorld) -> None:
     assert b'{"id": 1}' in values
 
 
+@pytest.mark.long
 def test_nothing_is_done_before_its_dead_letter_is_stored(world: ConsumerWorld) -> None:
     """It is tried until the topic is there again; the position waits."""
 

@@ -27,6 +27,7 @@ def fail(*_: object) -> None:
     raise LookupError("the application's own")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("topics", [["orders"], []], ids=["member", "committer"])
 def test_commits_go_on_after_a_callback_failed(world: ConsumerWorld, topics: list[str]) -> None:
     """Those of the application, and the automatic ones."""

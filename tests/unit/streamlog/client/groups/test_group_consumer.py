@@ -85,6 +85,7 @@ def test_two_share_and_one_leaves(world: ConsumerWorld) -> None:
     first.close()
 
 
+@pytest.mark.long
 def test_a_slow_handler_is_not_evicted_and_holds_up_only_what_it_has(world: ConsumerWorld) -> None:
     """While it works on a record for several session timeouts the member stays one; what it has in
     hand is given to another when it asks for the next record, and that one record is done."""
@@ -109,6 +110,7 @@ def test_a_slow_handler_is_not_evicted_and_holds_up_only_what_it_has(world: Cons
     second.close()
 
 
+@pytest.mark.long
 def test_who_never_asks_loses_what_it_has_in_hand(world: ConsumerWorld) -> None:
     """Shortly before the rebalance timeout its partitions are given up without what is in hand: it
     stays a member, and the next owner gets the records again."""
@@ -158,6 +160,7 @@ def test_positions_may_be_committed_while_they_are_given_up(world: ConsumerWorld
     assert second.committed_after_close() == ends
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["getone", "iterate"])
 def test_a_frozen_member_hands_out_nothing_and_commits_nothing(
     world: ConsumerWorld, how: str

@@ -82,6 +82,7 @@ def test_a_clean_hand_over_repeats_nothing(world: ConsumerWorld) -> None:
     first.stop()
 
 
+@pytest.mark.long
 def test_a_worker_that_stood_still_begins_nothing_of_what_it_lost(world: ConsumerWorld) -> None:
     """Its process is frozen with records taken and not begun. When it wakes, others have handled
     and committed them: it begins none of them, and commits nothing."""

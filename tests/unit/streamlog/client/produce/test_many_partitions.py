@@ -71,6 +71,7 @@ async def test_batches_fill_while_their_leader_is_busy():
     assert stored == sent
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partitions", [1_000, 10_000])
 async def test_memory_stays_within_the_buffer(partitions):
     """As the allocator counts it, with a tenth for the objects around the records."""

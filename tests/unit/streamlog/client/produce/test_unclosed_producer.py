@@ -56,6 +56,7 @@ def said(program: str) -> str:
     return done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ENDS)
 def test_what_was_not_sent_is_counted(how: str) -> None:
     """It once ended with the exit code 0, and without a word."""

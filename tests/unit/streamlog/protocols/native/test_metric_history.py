@@ -34,6 +34,7 @@ def amount(history, name):
     return round(sum(v * 10 for each in history if each.name == name for _, v in each.points))
 
 
+@pytest.mark.long
 @simulated
 async def test_rates_add_up_to_what_was_sent_and_read(world):
     admin = world.admin
@@ -61,6 +62,7 @@ async def test_rates_add_up_to_what_was_sent_and_read(world):
     assert await admin.topic_rates() == {}
 
 
+@pytest.mark.long
 @simulated
 async def test_the_lag_of_a_group_comes_from_its_coordinator(world):
     await world.admin.reset_group_offsets("g", {("orders", 0): 0}, create=True)

@@ -3,6 +3,8 @@
 import json
 import random
 
+import pytest
+
 from tests.support.doctor_commands import proves
 
 
@@ -63,6 +65,7 @@ def test_a_drained_controller_is_removed(cluster_of):
     assert (node_ids(world), values(world)) == ([1, 2, 4], [b"kept"])
 
 
+@pytest.mark.long
 @proves("partitions_without_leader", "partition force-recover")
 def test_a_partition_that_lost_its_majority_continues_with_what_is_left(cluster_of):
     world = four_nodes(cluster_of)
@@ -79,6 +82,7 @@ def test_a_partition_that_lost_its_majority_continues_with_what_is_left(cluster_
     assert values(world) == [b"kept", b"new"]
 
 
+@pytest.mark.long
 @proves("replicas_lost", "partition moves")
 def test_the_replicas_of_an_old_copy_are_listed_while_they_are_replaced(cluster_of):
     world = cluster_of(3)

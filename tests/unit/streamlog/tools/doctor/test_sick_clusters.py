@@ -250,6 +250,7 @@ def test_a_group_has_no_members(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["hangs", "crashes"])
 @proves("group_stuck", "group reset")
 def test_a_group_is_stuck_on_a_record(cluster_of, how):

@@ -61,6 +61,7 @@ def world(request):
         world.dispose()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [{"nodes": 3}], indirect=True)
 def test_every_node_knows_the_members_of_all_nodes(world, monkeypatch):
     monkeypatch.setattr(directory, "SESSION_MS", 5_000)

@@ -235,6 +235,7 @@ def test_closing_gives_back_what_is_not_acknowledged_and_counts_no_delivery(worl
     assert a.acknowledge() == Code.SHARE_SESSION_NOT_FOUND
 
 
+@pytest.mark.long
 def test_leases_and_acknowledgements_outlast_the_coordinator(three):
     three.create()
     three.fill(b"before", b"after", b"held")

@@ -2,6 +2,7 @@
 
 `streamlog.client.sync` wraps most methods of the asyncio client at run time. Griffe reads only the
 source, so it would show those methods as attributes, or with `*args, **kwargs`. It would also miss
+the docstrings that are copied at run time. It would also miss
 the docstrings that the blocking client derives from the asyncio client.
 """
 
@@ -24,35 +25,24 @@ class BlockingClient(griffe.Extension):
             return
         for name in sync.__all__:
             documented = pkg[f"client.sync.{name}"]
-            _use_docstring(documented, getattr(sync, name))
             for method, wrapper in vars(getattr(sync, name)).items():
                 wrapped = inspect.unwrap(wrapper)
                 if not inspect.isfunction(wrapped):
                     continue
-                if wrapped.__module__ == sync.__name__:
-                    _use_docstring(documented.members[method], wrapper)
-                    continue
-                module = wrapped.__module__.removeprefix("streamlog.")
-                original = pkg[f"{module}.{wrapped.__qualname__}"]
-                written = documented.members[method]
-                function = griffe.Function(
-                    method,
-                    parameters=original.parameters,
-                    returns=written.returns if written.is_function else original.returns,
-                    lineno=written.lineno,
-                )
-                documented.set_member(method, function)
-                if method != "__init__":
-                    _use_docstring(function, wrapper)
-
-
-def _use_docstring(documented: Any, runtime: object) -> None:
-    """Replace the docstring that Griffe has read with the one that `help()` shows."""
-    if runtime.__doc__:
-        model = documented.module.docstring
-        documented.docstring = griffe.Docstring(
-            runtime.__doc__,
-            parent=documented,
-            parser=model.parser,
-            parser_options=model.parser_options,
-        )
+                if wrapped.__module__ != sync.__name__:
+                    module = wrapped.__module__.removeprefix("streamlog.")
+                    original = pkg[f"{module}.{wrapped.__qualname__}"]
+                    written = documented.members[method]
+                    function = griffe.Function(
+                        method,
+                        parameters=original.parameters,
+                        returns=written.returns if written.is_function else original.returns,
+                        lineno=written.lineno,
+                    )
+                    documented.set_member(method, function)
+                function = documented.members[method]
+                if not method.startswith("_") and function.docstring is None:
+                    summary = (inspect.getdoc(wrapper) or "").partition("\n\n")[0]
+                    link = f"[`{name}.{method}`][streamlog.client.{name}.{method}]"
+                    text = f"{summary}\n\nThe asyncio client's {link} has the details."
+                    function.docstring = griffe.Docstring(text, parent=function)

@@ -26,7 +26,7 @@ READERS = {
 }
 SMALL_STEPS = """
 import os, resource
-from streamlog.cli.analytics import export, file_formats
+from streamlog.tools.analytics import export, file_formats
 from streamlog.client.arrow import pipeline
 pipeline.CHUNK_RECORDS, export.CHECKPOINT_EVERY_S, file_formats.ROW_GROUP_BYTES = 100, 0, 20_000
 """

@@ -75,7 +75,7 @@ async def test_it_follows_logrotate(path: Path, how: str) -> None:
 
 FULL = """
 import logging, pathlib, resource, sys, threading
-from streamlog.adapters import audit_file
+from streamlog.adapters.identity import audit_file
 audit_file.STOP_TIMEOUT_S = 60
 failed = threading.Event()
 logging.getLogger(audit_file.__name__).addFilter(lambda _: failed.set())

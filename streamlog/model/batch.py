@@ -1,8 +1,8 @@
-"""The stored frame of a batch: one fixed layout that is also valid protobuf.
+"""Writes and reads frames, which are the stored form of batches. A frame is also valid protobuf.
 
 A frame is one element of `streamlog.v1.BatchSet.batches`, so any run of whole frames is a
 serialized BatchSet, and a slice of a segment file can be sent as it is. All integers are
-little-endian. Every tag, and so every position, is constant:
+little-endian. Every field has a fixed position:
 
     at  size  what
      0   1    0x0A, BatchSet.batches
@@ -31,17 +31,17 @@ little-endian. Every tag, and so every position, is constant:
    138   n    payload
  138+n   m    extensions: fields this version does not know; kept, covered by the frame's CRC
 
-Two checksums. The frame's covers what is stored, and nodes check it. The payload's covers the
-producer's header fields (`payload_crc32c`) and the payload, as the producer sent them, and
-clients check it end to end. Where the leader stamps the append time it computes the payload's
-anew, right after it checked the producer's.
+A frame has two checksums. The frame's checksum covers the stored bytes, and nodes verify it. The
+payload's checksum covers the payload and the producer's header fields (`payload_crc32c`), and
+clients verify it end to end. A leader that stamps the append time first verifies the producer's
+checksum, and then recomputes it.
 
-After a crash a frame may be torn or missing; nothing of it is trusted before its CRC is checked.
+After a crash a frame may be torn or missing, so no field is trusted until the CRC is verified.
 
-Invariant: `read_header(draft.frame(base, term), 0)` gives back what the draft was made of.
+Invariant: `read_header(draft.frame(base, term), 0)` returns the draft's fields.
 
-Neighbours: `record_set` (what a payload holds), `streamlog/storage/validation` (what of a
-producer is accepted). Rejected: reading headers with protobuf, which copies the payload.
+Headers are read with `struct`, because parsing them with protobuf would copy the payload.
+`record_set` encodes the payload, and `streamlog/storage/validation` validates producers' batches.
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ from typing import Final, NamedTuple, Protocol
 import google_crc32c
 
 FORMAT_VERSION: Final = 1
-"""The payload is a RecordSet: all that native clients send and get."""
+"""The format whose payload is a RecordSet. Native clients send and receive only this format."""
 KAFKA_FORMAT_VERSION: Final = 2
-"""The payload is the records of a Kafka batch, as its producer sent them (`kafka_records`)."""
+"""The format whose payload is a Kafka batch's records, as its producer sent them (`kafka_records`).
+"""
 NEWEST_FORMAT_VERSION: Final = KAFKA_FORMAT_VERSION
 
 CODEC_NONE: Final = 1
@@ -77,28 +78,28 @@ HAS_EXPIRY: Final = 1 << 16
 HAS_DELETE_HORIZON: Final = 1 << 17
 ENCRYPTED: Final = 1 << 18
 KNOWN_FLAGS: Final = 0x7FFFF
-"""Version, codec and every flag that a stored batch may have."""
+"""The bits that a stored batch may have: the version, the codec and the flags above."""
 DEDUPLICATE: Final = 1 << 19
-"""From a producer, never stored: leave out the records whose ids the partition has."""
+"""A producer's request to drop records whose ids the partition already has. It is never stored."""
 BROKER_FLAGS: Final = APPEND_TIME | HAS_DELETE_HORIZON
-"""Flags that a broker sets later; the payload's checksum does not count them."""
+"""The flags that a node may set later. The payload's checksum does not cover them."""
 
 RECORDS_PER_BATCH_MAX: Final = 16_384
 IDS_PER_BATCH_MAX: Final = 1_000
 ID_BYTES_MAX: Final = 64
 KAFKA_RECORDS_PER_BATCH_MAX: Final = 1 << 20
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Bound of a payload, before and after decompression."""
+"""The size limit of a payload, both before and after decompression."""
 
 FRAME_TAG: Final = 0x0A
 FRAME_LENGTH_END: Final = 5
-"""Position in a frame at which the bytes that its length counts begin."""
+"""The position after a frame's length field. The length counts the bytes from here on."""
 CHECKED_FROM: Final = 10
-"""Position in a frame at which the bytes that its CRC covers begin."""
+"""The position from which the frame's CRC covers the frame."""
 VERSION_AT: Final = 11
-"""Position in a frame of its format version."""
+"""The position of the format version in a frame."""
 PREFIX_BYTES: Final = 138
-"""Position in a frame at which the payload begins."""
+"""The position of the payload in a frame."""
 FRAME_BYTES_MAX: Final = (1 << 28) - 1 + FRAME_LENGTH_END
 
 _CRC_TAG: Final = 0x0D
@@ -114,7 +115,7 @@ _CONTINUATION_BITS: Final = 0x80808080
 
 
 class CorruptFrame(Exception):
-    """Bytes that are not a whole, sound frame."""
+    """The bytes are not a complete, valid frame."""
 
     def __init__(self, position: int, detail: str) -> None:
         self.position, self.detail = position, detail
@@ -122,10 +123,10 @@ class CorruptFrame(Exception):
 
 
 class BatchHeader(NamedTuple):
-    """Every header field of a frame. Invariant: positions and lengths are consistent."""
+    """All header fields of a frame. Invariant: its positions and lengths are consistent."""
 
     frame_bytes: int
-    """Whole frame, tag and length included."""
+    """The size of the whole frame, including its tag and length."""
     frame_crc32c: int
     format_and_flags: int
     topic_id: int
@@ -149,57 +150,59 @@ class BatchHeader(NamedTuple):
 
     @property
     def end_offset(self) -> int:
-        """Exclusive."""
+        """The offset after the batch's last record."""
         return self.base_offset + self.last_offset_delta + 1
 
     @property
     def span(self) -> int:
-        """Offsets the batch takes."""
+        """The number of offsets that the batch takes."""
         return self.last_offset_delta + 1
 
     @property
     def version(self) -> int:
-        """Format version."""
+        """The format version."""
         return self.format_and_flags & VERSION_MASK
 
     @property
     def codec(self) -> int:
-        """CODEC_NONE, CODEC_ZSTD and so on."""
+        """The compression codec, such as CODEC_NONE or CODEC_ZSTD."""
         return (self.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
     @property
     def control(self) -> bool:
-        """The payload is a ControlRecord; consumers skip the batch."""
+        """Whether the payload is a ControlRecord. Consumers skip such a batch."""
         return bool(self.format_and_flags & CONTROL)
 
     @property
     def transactional(self) -> bool:
-        """Belongs to a transaction."""
+        """Whether the batch belongs to a transaction."""
         return bool(self.format_and_flags & TRANSACTIONAL)
 
     @property
     def has_producer(self) -> bool:
-        """Producer id, epoch and sequence are valid."""
+        """Whether the producer id, epoch and sequence are set."""
         return bool(self.format_and_flags & HAS_PRODUCER)
 
     @property
     def append_time(self) -> bool:
-        """Every record's timestamp is max_timestamp_ms, the time of the append."""
+        """Whether every record's timestamp is the time of the append, which is in max_timestamp_ms."""
         return bool(self.format_and_flags & APPEND_TIME)
 
     @property
     def encrypted(self) -> bool:
-        """Nodes can not look into the payload."""
+        """Whether the payload is encrypted, so that nodes cannot read it."""
         return bool(self.format_and_flags & ENCRYPTED)
 
     def payload(self, buffer: bytes, position: int) -> bytes:
-        """The payload of the frame at `position` that this header was read from."""
+        """Return the payload of the frame at `position`, from which this header was read."""
         begin = position + PREFIX_BYTES
         return buffer[begin : begin + self.payload_bytes]
 
 
 class ProducerFields(Protocol):
-    """What a producer fills in: a RecordBatch message, a BatchHeader, a BatchDraft."""
+    """The header fields that a producer sets. RecordBatch, BatchHeader and BatchDraft all have
+    them.
+    """
 
     @property
     def format_and_flags(self) -> int: ...
@@ -230,7 +233,7 @@ class ProducerFields(Protocol):
 
 
 def padded_varint(value: int) -> int:
-    """Four bytes, as a little-endian integer, that read as the varint `value`, 0 to 2^28 - 1."""
+    """Encode `value`, from 0 to 2^28 - 1, as a four-byte varint in a little-endian integer."""
     return (
         _CONTINUED
         | (value & 0x7F)
@@ -241,16 +244,17 @@ def padded_varint(value: int) -> int:
 
 
 def read_padded_varint(word: int) -> int:
-    """The reverse of `padded_varint`; -1 when the four bytes are not one padded varint."""
+    """Decode the result of `padded_varint`. Return -1 if the four bytes are not a padded varint."""
     if word & _CONTINUATION_BITS != _CONTINUED:
         return -1
     return (word & 0x7F) | (word & 0x7F00) >> 1 | (word & 0x7F0000) >> 2 | (word >> 24) << 21
 
 
 def payload_crc32c(fields: ProducerFields, payload: bytes) -> int:
-    """The end-to-end checksum: CRC32C of the producer's fields, packed, then of the payload.
+    """Return the end-to-end checksum: the CRC32C of the producer's fields followed by the payload.
 
-    Packed little-endian without gaps: u32 format_and_flags without BROKER_FLAGS, u32 partition,
+    The fields are packed little-endian without gaps, in this order:
+    u32 format_and_flags without BROKER_FLAGS, u32 partition,
     u32 last_offset_delta, u32 record_count, i64 first_timestamp_ms, i64 max_timestamp_ms (0 when
     APPEND_TIME is set), u64 producer_id, u32 producer_epoch, u32 base_sequence, u32 schema_id,
     u32 routing_epoch, u32 encryption_key_id, u32 uncompressed_bytes.
@@ -277,10 +281,10 @@ def payload_crc32c(fields: ProducerFields, payload: bytes) -> int:
 
 @dataclass(slots=True, unsafe_hash=True)
 class BatchDraft:
-    """A batch that is complete except for its place in the log.
+    """A batch that is complete except for its offset and term.
 
-    Invariant: `payload_checksum` fits the other fields. Never changed once it is handed on; not
-    frozen only because that would triple what it costs to make.
+    Invariant: `payload_checksum` matches the other fields. Never change a draft after passing it
+    on. The class is not frozen only because that would triple the cost of creating one.
     """
 
     topic_id: int
@@ -303,26 +307,26 @@ class BatchDraft:
 
     @property
     def span(self) -> int:
-        """Offsets it takes, one at least."""
+        """The number of offsets that the batch takes, which is at least one."""
         return self.last_offset_delta + 1
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of the frame."""
+        """The size of the batch's frame."""
         return PREFIX_BYTES + len(self.payload)
 
     @property
     def codec(self) -> int:
-        """CODEC_NONE, CODEC_ZSTD and so on."""
+        """The compression codec, such as CODEC_NONE or CODEC_ZSTD."""
         return (self.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
     @property
     def has_producer(self) -> bool:
-        """Producer id, epoch and sequence are valid."""
+        """Whether the producer id, epoch and sequence are set."""
         return bool(self.format_and_flags & HAS_PRODUCER)
 
     def stamped(self, append_time_ms: int) -> BatchDraft:
-        """The same batch with the append time, Unix milliseconds, as its records' timestamp."""
+        """Return a copy whose records have the append time, in Unix milliseconds, as timestamp."""
         changed = replace(
             self,
             format_and_flags=self.format_and_flags | APPEND_TIME,
@@ -331,7 +335,9 @@ class BatchDraft:
         return replace(changed, payload_checksum=payload_crc32c(changed, self.payload))
 
     def frame(self, base: int, term: int, append_time_ms: int | None = None) -> bytes:
-        """The stored bytes at base offset `base` in `term`; stamped when a time is given."""
+        """Return the frame to store at offset `base` in `term`, stamped with the time if one is
+        given.
+        """
         if append_time_ms is not None:
             return self.stamped(append_time_ms).frame(base, term)
         payload = self.payload
@@ -370,9 +376,10 @@ class ProducerBatchMessage(ProducerFields, Protocol):
 
 
 def draft_from_message(message: ProducerBatchMessage, payload: bytes, topic_id: int) -> BatchDraft:
-    """A draft of what a producer sent; `payload` is `message.payload`, taken out once.
+    """Return a draft of the batch that a producer sent, without validating it.
 
-    Nothing is checked here: that is the validator's work.
+    `payload` is `message.payload`. The caller passes it so that it is copied out of the message
+    only once.
     """
     return BatchDraft(
         topic_id=topic_id,
@@ -405,11 +412,10 @@ def draft_of_payload(
     uncompressed_bytes: int | None = None,
     flags: int = 0,
 ) -> BatchDraft:
-    """A draft that the broker makes itself: a control batch, or records it gathered.
+    """Return a draft of a batch that the node builds itself, such as a control batch.
 
-    Arguments: `flags` are CONTROL and the like, without version and codec; `timestamp_ms` is the
-    first and the largest timestamp, Unix milliseconds; `uncompressed_bytes` defaults to the
-    payload's size.
+    `flags` holds flags such as CONTROL, without the version and the codec. `timestamp_ms` becomes
+    both the first and the largest timestamp. `uncompressed_bytes` defaults to the payload's size.
     """
     draft = BatchDraft(
         topic_id=topic_id,
@@ -428,9 +434,9 @@ def draft_of_payload(
 
 
 def frame_length(buffer: bytes, position: int) -> int | None:
-    """Bytes of the frame at `position`, from its first five; None when they are not all there.
+    """Return the size of the frame at `position`, or None if fewer than five bytes are left.
 
-    Raises CorruptFrame when no frame begins here.
+    Raises CorruptFrame if no frame begins there.
     """
     if len(buffer) - position < FRAME_LENGTH_END:
         return None
@@ -444,9 +450,9 @@ def frame_length(buffer: bytes, position: int) -> int | None:
 
 
 def read_place(buffer: bytes, position: int) -> tuple[int, int, int]:
-    """Frame length, base offset and exclusive end offset of the frame at `position`.
+    """Return the size, base offset and exclusive end offset of the frame at `position`.
 
-    The cheapest look at a frame, to step over many. Raises CorruptFrame.
+    This is the cheapest way to step over frames. Raises CorruptFrame.
     """
     try:
         tag, word, base, last_delta = _PLACE.unpack_from(buffer, position)
@@ -461,16 +467,18 @@ def read_place(buffer: bytes, position: int) -> tuple[int, int, int]:
 
 
 def users_records(buffer: bytes, position: int) -> int:
-    """How many records of users the frame at `position` has: none when it is a control batch.
-    `read_place` must have accepted it."""
+    """Return the number of records in the frame at `position`, or 0 for a control batch.
+
+    The caller must already have checked the frame with `read_place`.
+    """
     flags, count = _CONTENT.unpack_from(buffer, position)
     return 0 if flags & CONTROL else int(count)
 
 
 def read_header(buffer: bytes, position: int = 0) -> BatchHeader:
-    """The header of the frame at `position`; the payload need not be in the buffer.
+    """Return the header of the frame at `position`. The payload need not be in the buffer.
 
-    Raises CorruptFrame when tags or lengths are not those of a frame. The CRC is not checked.
+    Raises CorruptFrame if the tags or lengths are invalid. The CRC is not checked.
     """
     try:
         fields = _PREFIX.unpack_from(buffer, position)
@@ -512,16 +520,16 @@ def check_frame(buffer: bytes, position: int, header: BatchHeader) -> None:
 
 
 def check_payload(header: BatchHeader, payload: bytes) -> bool:
-    """The producer's checksum is right: what a client checks end to end."""
+    """Return whether the payload matches the producer's end-to-end checksum."""
     return payload_crc32c(header, payload) == header.payload_crc32c
 
 
 def iterate_frames(
     buffer: bytes, position: int = 0, end: int | None = None
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """Position and header of each frame in buffer[position:end], which must hold whole frames.
+    """Yield the position and header of each frame in buffer[position:end].
 
-    Raises CorruptFrame. CRCs are not checked.
+    Raises CorruptFrame unless that range holds only whole frames. CRCs are not checked.
     """
     stop = len(buffer) if end is None else end
     while position < stop:

@@ -1,19 +1,20 @@
-"""The cluster version: what nodes of different releases may use together.
+"""Defines the cluster version, which decides which features nodes of different releases may use.
 
-An older node stops at a metadata record that it does not know. So whatever is new there, in formats,
-or in what nodes say to each other, waits until operators raise the cluster's version, which they can
-as soon as all nodes know it. Until then every node can go back to the release before.
+An older node stops when it reads a metadata record that it does not know. New metadata records, new
+formats and new messages between nodes therefore stay unused until operators raise the cluster
+version. They can do so once all nodes support it. Until then, any node can be downgraded to the
+previous release.
 
-| version | since | what it lets nodes use |
-|---|---|---|
-| 1 | the first | what that one had |
-| 2 | the next | addresses of further listeners, in the registrations of nodes |
-| 3 | the next | users, API keys, roles, ACLs and quotas |
-| 4 | the next | batches in Kafka's format, groups of Kafka's clients, reading from followers |
-| 5 | the next | queues |
-| 6 | the next | queues that hold retention back |
+| version | what it enables |
+|---|---|
+| 1 | the features of the first release |
+| 2 | addresses of additional listeners in the registrations of nodes |
+| 3 | users, API keys, roles, ACLs and quotas |
+| 4 | batches in Kafka's format, consumer groups of Kafka's clients, reading from followers |
+| 5 | queues |
+| 6 | queues that hold retention back |
 
-A new cluster begins with the newest version that its first node knows.
+A new cluster starts with the newest version that its first node supports.
 """
 
 from typing import Final
@@ -25,10 +26,12 @@ KAFKA: Final = 4
 QUEUES: Final = 5
 RETENTION_HOLDS: Final = 6
 NEWEST: Final = 6
-"""That this software knows. What is new asks `MetadataState.cluster_version`."""
+"""The newest version that this release supports. New features check
+`MetadataState.cluster_version`.
+"""
 
 
 def version_needed(what: str, needed: int, has: int) -> str:
-    """The text of a refusal; `what` in the plural."""
+    """Return the message that refuses a feature. `what` names the feature in the plural."""
     how = "upgrade all nodes, then `streamlog cluster raise-version`"
     return f"{what} need cluster version {needed}, and the cluster has {has}: {how}"

@@ -1,4 +1,4 @@
-"""How a command says that it could not do its work: one line, no traceback, a known exit code."""
+"""Defines how a command reports a failure: with one line, no traceback and a known exit code."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ EXIT_FAILED = 1
 EXIT_USAGE = 2
 """The command line, the environment or a configuration file is wrong."""
 EXIT_INTERRUPTED = 130
-"""Ctrl-C: 128 and the number of SIGINT, as shells have it."""
+"""The user pressed Ctrl-C. As in shells, the code is 128 plus the number of SIGINT."""
 EXIT_CLOSED_PIPE = 141
-"""Whoever read the output has seen enough: 128 and the number of SIGPIPE."""
+"""The reader of the output closed the pipe. The code is 128 plus the number of SIGPIPE."""
 
 
 class CommandFailed(Exception):
-    """Ends the command with a message for people; raised by commands, caught in `main`."""
+    """An error that ends a command with a message for the user. The command line's `main` catches
+    it.
+    """
 
     def __init__(self, message: str, exit_code: int = EXIT_FAILED) -> None:
         self.message, self.exit_code = redact_urls(message), exit_code

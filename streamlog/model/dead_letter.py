@@ -1,8 +1,8 @@
-"""What a dead letter says of itself: headers with fixed names.
+"""Writes and reads the headers that say where a dead letter came from and why it failed.
 
-A record that could not be handled goes to another topic as it was, with its key, value, headers and
-timestamp, and these headers behind its own. Their values are text in UTF-8, numbers in decimals, so
-that any client can read them. `docs/internals/formats.md` is their document.
+A record that could not be processed is copied to another topic with its key, value, headers and
+timestamp. These headers follow its own. Their values are UTF-8 text, with numbers in decimal, so
+that any client can read them. `docs/internals/formats.md` specifies them.
 """
 
 from __future__ import annotations
@@ -13,9 +13,11 @@ from typing import Final, NamedTuple
 PREFIX: Final = "streamlog.dlq."
 QUEUE_HEADER: Final = PREFIX + "queue"
 TIMESTAMP_HEADER: Final = PREFIX + "timestamp_ms"
-"""Only a queue's dead letters have these two; their own timestamp is when they were given up."""
+"""Only a queue's dead letters have this header and QUEUE_HEADER. It holds the original timestamp,
+because their own timestamp is the time at which they were given up.
+"""
 ERROR_CHARACTERS_MAX: Final = 1_000
-"""Of the header `error`; what is longer is cut off."""
+"""The length at which the header `error` is truncated."""
 _NUMBERS: Final = {
     "partition": range(1 << 31),
     "offset": range(1 << 63),
@@ -37,8 +39,11 @@ def dead_letter_headers(
     error: str,
     time_ms: int,
 ) -> tuple[Header, ...]:
-    """The record's own headers, and where it came from, and why it did. Of a record that was a dead
-    letter before, the former ones are replaced: it can go round for ever."""
+    """Return the record's own headers, followed by those that describe its origin and failure.
+
+    Dead-letter headers from an earlier failure are replaced, so that they do not pile up when a
+    record fails repeatedly.
+    """
     told = {
         "topic": topic,
         "partition": str(partition),
@@ -53,7 +58,7 @@ def dead_letter_headers(
 
 
 class Origin(NamedTuple):
-    """What the headers of a queue's dead letter say."""
+    """The origin and failure of a queue's dead letter, as its headers record them."""
 
     topic: str
     error: str
@@ -65,7 +70,10 @@ class Origin(NamedTuple):
 
 
 def origin_of(headers: Iterable[Header], queue: str) -> Origin | None:
-    """None unless they are as this queue writes them: others may write to its dead-letter topic."""
+    """Parse a dead letter's headers. Return None unless they have the form that this queue writes.
+
+    Other queues and producers may write to the same dead-letter topic.
+    """
     told = {name[len(PREFIX) :]: value or b"" for name, value in headers if name.startswith(PREFIX)}
     if told.get("queue") != queue.encode():
         return None

@@ -29,7 +29,7 @@ CODE_NAMES = {
         "UNAUTHENTICATED",
     )
 }
-"""Names of the canonical status codes that reasons use, by number."""
+"""The names of the gRPC status codes that reasons use, by number."""
 
 _HEAD = """# Errors
 <!-- This page is generated from streamlog/model/errors.py. -->

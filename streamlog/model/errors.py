@@ -1,12 +1,12 @@
-"""The errors that clients see: one table of reasons, one exception that carries them.
+"""Defines the reasons of the errors that clients see, and the exception that carries them.
 
-A reason is a stable name; its status code, whether a retry can help, and whether the operation
-may have taken effect all the same ("indefinite") are properties of the reason, not of the place
-that raises it. `docs/reference/errors.md` is generated from this table. Streams carry `streamlog.v1.Error`,
-unary calls the same content as google.rpc.Status details; both mappings are in
-`streamlog/serving/error_mapping.py`, and the client's counterpart in `streamlog/client/errors.py`.
+A reason is a stable name. It determines the status code, whether a retry can help, and whether the
+operation may have taken effect anyway ("indefinite"). The code that raises an error cannot vary
+these. `docs/reference/errors.md` is generated from the table of reasons.
 
-Codes are google.rpc.Code numbers (AIP-193).
+Streams carry an error as `streamlog.v1.Error`, and unary calls as the details of a
+google.rpc.Status. `streamlog/serving/error_mapping.py` writes both, and
+`streamlog/client/errors.py` reads them. Status codes are google.rpc.Code numbers (AIP-193).
 """
 
 from __future__ import annotations
@@ -37,22 +37,22 @@ UNAUTHENTICATED = 16
 
 @dataclass(frozen=True, slots=True)
 class ReasonInfo:
-    """What holds for every error of a reason."""
+    """The properties that all errors with one reason share."""
 
     code: int
     documentation: str
     advice: str
-    """What whoever gets the error should do next."""
+    """What the receiver of the error should do next."""
     retriable: bool = False
     indefinite: bool = False
     metadata: tuple[str, ...] = ()
-    """Keys that an error of this reason may carry; not every one carries all of them."""
+    """The metadata keys that an error with this reason may carry. Each is optional."""
 
 
 class Reason(Enum):
-    """Stable reasons."""
+    """The stable reasons of errors. Programs depend on their names."""
 
-    # Requests that are wrong in themselves.
+    # Invalid requests.
     MALFORMED_MESSAGE = ReasonInfo(
         INVALID_ARGUMENT,
         "The request's bytes are not a Protocol Buffers message of the expected type.",
@@ -99,7 +99,7 @@ class Reason(Enum):
         "Ask for a number of replicas between `minimum` and `maximum`, or start more nodes first.",
         metadata=("value", "minimum", "maximum", "nodes"),
     )
-    # Who calls, and what it may.
+    # Authentication and authorization.
     AUTHENTICATION_REQUIRED = ReasonInfo(
         UNAUTHENTICATED,
         "The cluster requires a login, and the call has no credentials.",
@@ -178,7 +178,7 @@ class Reason(Enum):
         " consumer groups, queues or scheduled messages.",
         metadata=("topic",),
     )
-    # Where to go.
+    # Leadership.
     NOT_LEADER = ReasonInfo(
         UNAVAILABLE,
         "Another node leads the partition.",
@@ -586,18 +586,20 @@ class Reason(Enum):
 
     @property
     def info(self) -> ReasonInfo:
-        """What holds for every error of this reason."""
+        """The reason's status code, flags and documentation."""
         value = self.value
         assert isinstance(value, ReasonInfo)
         return value
 
 
 _TEXT_CHARACTERS_MAX: Final = 65_536
-"""An error may quote a request, and looking for passwords in megabytes would block a node."""
+"""The length at which an error's texts are truncated. They may quote a request, and searching
+megabytes for passwords would block the node.
+"""
 
 
 class StreamlogError(Exception):
-    """An error with a stable reason, a message for people and values for programs."""
+    """An error with a stable reason, a message for people and metadata for programs."""
 
     def __init__(
         self,

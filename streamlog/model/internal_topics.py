@@ -1,6 +1,7 @@
-"""Topics that the cluster keeps for itself: their names begin with two underscores.
+"""Names the internal topics, in which the cluster keeps its own state.
 
-Anybody may read them and see where they live; only nodes make them, write to them, or change them.
+Their names begin with two underscores. Users with permission can read and describe them, but only
+nodes create, write to or change them.
 """
 
 from __future__ import annotations
@@ -11,20 +12,20 @@ from streamlog.model.errors import Reason, StreamlogError
 
 INTERNAL_PREFIX: Final = "__"
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
-"""Logs of the coordinators of consumer groups."""
+"""The topic that holds the logs of the consumer groups' coordinators."""
 QUEUES: Final = "__queues"
-"""Logs of the coordinators of queues."""
+"""The topic that holds the logs of the queues' coordinators."""
 SCHEDULES: Final = "__schedules"
-"""Logs of the coordinators of scheduled messages."""
+"""The topic that holds the logs of the scheduled messages' coordinators."""
 
 
 def is_internal(name: str) -> bool:
-    """The name is one that users may not take."""
+    """Return whether the name is reserved for internal topics."""
     return name.startswith(INTERNAL_PREFIX)
 
 
 def check_not_internal(name: str) -> None:
-    """Raises INTERNAL_TOPIC."""
+    """Raise StreamlogError(INTERNAL_TOPIC) if the name is reserved for internal topics."""
     if is_internal(name):
         raise StreamlogError(
             Reason.INTERNAL_TOPIC,

@@ -1,9 +1,8 @@
-"""Decompresses the records of a batch in Kafka's format, within a bound.
+"""Decompresses the records of a batch in Kafka's format, up to a size limit.
 
-Batches are served as they came, so only what every Kafka client can read is taken: one whole frame
-and nothing behind it. Producers need not state the content's size; the frame's blocks bound it.
-
-cramjam is imported where it is used: most nodes never need it.
+Batches are served as they were produced, so this module accepts only what every Kafka client can
+read: one complete frame with nothing after it. Producers need not state the content size, so the
+frame's blocks are used to bound it. cramjam is imported lazily, because most nodes never need it.
 
 Sources: RFC 1952, RFC 8878, the LZ4 frame format, snappy-java's stream format.
 """
@@ -20,9 +19,11 @@ from streamlog.model.batch import CODEC_GZIP, CODEC_LZ4, CODEC_NONE, CODEC_SNAPP
 from streamlog.model.record_set import ZSTD_MAGIC, MalformedPayload
 
 RECORDS_BYTES_MAX: Final = 60 * 1024 * 1024
-"""Below PAYLOAD_BYTES_MAX by more than a conversion adds to one native batch."""
+"""The limit on decompressed records. It leaves room below PAYLOAD_BYTES_MAX for what a conversion
+to a native batch adds.
+"""
 BLOCKS_MAX: Final = 16_384
-"""A lower bound on bytes lowers this in proportion."""
+"""The limit on compressed blocks. A smaller `bytes_max` lowers it in proportion."""
 
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_RATIO_MAX: Final = 255
@@ -30,7 +31,7 @@ _XERIAL_HEADER: Final = b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01"
 
 
 def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -> bytes:
-    """The records, at most `bytes_max` of them. Raises MalformedPayload."""
+    """Return the decompressed records. Raises MalformedPayload, also if they exceed `bytes_max`."""
     if codec == CODEC_NONE:
         return payload
     import cramjam

@@ -1,4 +1,4 @@
-"""The ids of a cluster and of its topics in the form of Kafka's `Uuid`. Nothing is stored."""
+"""Converts the ids of a cluster and its topics to Kafka's `Uuid`. The results are never stored."""
 
 from __future__ import annotations
 

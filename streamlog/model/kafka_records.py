@@ -1,10 +1,12 @@
-"""Records in Kafka's encoding (docs/internals/formats.md), and their conversion from and to a RecordSet.
+"""Reads and writes records in Kafka's encoding, and converts them from and to a RecordSet.
 
-This is work per record: for Kafka's batches it never runs on a node's event loop. It is the reference:
-the compiled codec has a fast path for the three functions that it names alike.
+docs/internals/formats.md specifies the encoding. These functions work per record, so a node never
+runs them on its event loop for Kafka's batches. They are the reference implementation for the three
+functions with the same names in the compiled codec.
 
-Invariant: native readers can read whatever `read_kafka_records` takes. As in Kafka, a header's name may
-be any bytes; where those are not UTF-8, native readers get U+FFFD, as Java's consumer does.
+Invariant: native readers can read everything that `read_kafka_records` accepts. As in Kafka, a
+header's name may be any bytes. Native readers get U+FFFD for bytes that are not UTF-8, as Java's
+consumer does.
 """
 
 from __future__ import annotations
@@ -29,11 +31,11 @@ from streamlog.model.varint import zigzag_varint
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 PIECE_BYTES: Final = 1024 * 1024
-"""A RecordSet that is made of Kafka's records ends with the one that reaches so many of their bytes."""
+"""`kafka_to_native` ends a RecordSet with the record that reaches this many bytes of input."""
 
 
 class KafkaRecord(NamedTuple):
-    """One record of a batch."""
+    """One record of a batch in Kafka's format."""
 
     offset_delta: int
     timestamp_delta_ms: int
@@ -43,7 +45,7 @@ class KafkaRecord(NamedTuple):
 
 
 def records_of(header: BatchHeader, payload: bytes) -> Iterator[Record]:
-    """The records of a stored batch of either format. Raises MalformedPayload."""
+    """Return the records of a stored batch in either format. Raises MalformedPayload."""
     if header.version == KAFKA_FORMAT_VERSION:
         found = read_kafka_records(decompress(payload, header.codec))
         return (_native(record, record.offset_delta) for record, _ in found)
@@ -52,7 +54,10 @@ def records_of(header: BatchHeader, payload: bytes) -> Iterator[Record]:
 
 
 def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
-    """Only their offset deltas and timestamp deltas, for less work. Raises MalformedPayload."""
+    """Yield each record's offset delta and timestamp delta, which is cheaper than `records_of`.
+
+    Raises MalformedPayload.
+    """
     if header.version != KAFKA_FORMAT_VERSION:
         for record in records_of(header, payload):
             yield record.offset_delta, record.timestamp_delta_ms
@@ -65,7 +70,7 @@ def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
 
 
 def read_kafka_records(plain: bytes, at: int = 0) -> Iterator[tuple[KafkaRecord, int]]:
-    """Each record from a position on, with the position behind it. Raises MalformedPayload."""
+    """Yield each record from position `at` on, with the position after it. Raises MalformedPayload."""
     while at < len(plain):
         size, start = _read_varint(plain, at)
         attributes, at = _read_varint(plain, start)
@@ -93,8 +98,11 @@ def read_kafka_records(plain: bytes, at: int = 0) -> Iterator[tuple[KafkaRecord,
 
 
 def check_kafka_records(plain: bytes, count: int) -> tuple[int, int]:
-    """The least and the greatest timestamp delta. Raises MalformedPayload unless these are `count`
-    records, one at least, numbered from 0."""
+    """Validate the records, and return their smallest and largest timestamp delta.
+
+    Raises MalformedPayload unless there are exactly `count` records, numbered from 0. `count` must
+    be at least 1.
+    """
     found, least, greatest = 0, 2**63, -(2**63)
     for record, _ in read_kafka_records(plain):
         if found == count:
@@ -112,8 +120,11 @@ def check_kafka_records(plain: bytes, count: int) -> tuple[int, int]:
 
 
 def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
-    """As many checked records from a position on as one native batch takes, numbered from 0: their
-    RecordSet, their count, their greatest timestamp delta, and the position behind them."""
+    """Convert as many validated records from `start` on as fit into one native batch.
+
+    Returns the serialized RecordSet, the number of records, their largest timestamp delta, and the
+    position after them. The records are renumbered from 0.
+    """
     records: list[Record] = []
     for record, end in read_kafka_records(plain, start):
         records.append(_native(record, len(records)))
@@ -124,8 +135,11 @@ def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
 
 
 def native_to_kafka(serialized: bytes) -> bytes:
-    """The records of a RecordSet, numbered by their places: of a native producer's own numbers only
-    the first and the last were checked, and a wrong one would mislead Kafka's consumers."""
+    """Convert a serialized RecordSet to Kafka's encoding.
+
+    The records are renumbered by position. The leader validated only the first and the last of a
+    native producer's offset deltas, and a wrong one would mislead Kafka's consumers.
+    """
     parts: list[bytes] = []
     record_set = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor())
     for number, record in enumerate(record_set.records):

@@ -89,7 +89,7 @@ def has_supported_signature(certificate: bytes) -> bool:
 
 
 def own_key_problem(certificate: bytes) -> str:
-    """Say why a server or a client cannot use this certificate's key, or return "" if it can."""
+    """Return why a server or a client cannot use this certificate's key, or "" if it can."""
     if (found := key_type(certificate)) in OWN_KEYS:
         return ""
     return (

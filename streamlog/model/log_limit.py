@@ -1,4 +1,4 @@
-"""Strangers, and nodes that try again and again, must not fill the log."""
+"""Limits the rate of log lines, so that unknown clients and retrying nodes cannot flood the log."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ LOG_LINES_MAX: Final = 20
 
 
 class LogLimit:
-    """Of one kind of line."""
+    """Limits one kind of log line to one per host and reason, and LOG_LINES_MAX in all, per window."""
 
     def __init__(self, monotonic_s: Callable[[], float]) -> None:
         self._monotonic_s = monotonic_s
@@ -18,7 +18,7 @@ class LogLimit:
         self._until_s = 0.0
 
     def allows(self, host: str, reason: str) -> bool:
-        """This is new in the window, and the window has room for it."""
+        """Return whether to log this line now, and count it if so."""
         if (now_s := self._monotonic_s()) >= self._until_s:
             self._told, self._until_s = set(), now_s + LOG_WINDOW_S
         if (host, reason) in self._told or len(self._told) >= LOG_LINES_MAX:

@@ -1,4 +1,4 @@
-"""How a node is protected, as it tells operators (`streamlog cluster status`)."""
+"""Defines the summary of a node's security that `streamlog cluster status` shows."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class NodeSecurity:
-    """Its settings in force, and its certificates."""
+    """A node's effective security settings and the state of its certificates."""
 
     peer_tls: str
-    """off, optional or required."""
+    """One of off, optional and required."""
     authentication: str
-    """off, optional or required."""
+    """One of off, optional and required."""
     listeners: Mapping[str, str]
-    """The protocol of each by its name; that of `bind` is "clients"."""
+    """The protocol of each listener, by name. The listener of `bind` is named "clients"."""
     certificate_expires_at_ms: int = 0
-    """Of the one that expires first, in Unix milliseconds; 0: it has none."""
+    """When the first certificate expires, in Unix milliseconds, or 0 if the node has none."""
     renewal_due: bool = False
-    """A certificate expires soon, or has expired."""
+    """Whether a certificate expires soon or has expired."""

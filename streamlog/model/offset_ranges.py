@@ -1,4 +1,7 @@
-"""Sets of offsets as ascending bounds: start, end, start, end … No two ranges touch."""
+"""Represents a set of offsets as a flat, ascending list of the starts and ends of its ranges.
+
+Ends are exclusive, and no two ranges overlap or touch.
+"""
 
 from __future__ import annotations
 
@@ -7,18 +10,18 @@ from collections.abc import Sequence
 
 
 def has(bounds: Sequence[int], offset: int) -> bool:
-    """Ends are exclusive."""
+    """Return whether the set contains the offset."""
     return bisect_right(bounds, offset) % 2 == 1
 
 
 def add(bounds: list[int], start: int, end: int) -> None:
-    """In place."""
+    """Add the offsets from `start` up to `end` to the set, in place."""
     if start < end:
         left, right = bisect_left(bounds, start), bisect_right(bounds, end)
         bounds[left:right] = [start] * (left % 2 == 0) + [end] * (right % 2 == 0)
 
 
 def below(bounds: Sequence[int], end: int) -> list[int]:
-    """Without the offsets from `end` on."""
+    """Return the part of the set that is below `end`."""
     count = bisect_left(bounds, end)
     return [*bounds[:count], *[end] * (count % 2)]

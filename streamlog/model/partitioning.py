@@ -1,4 +1,4 @@
-"""How partitions are identified, and which partition a key belongs to."""
+"""Defines how partitions are identified, and which partition a key belongs to."""
 
 from zlib import crc32
 

@@ -1,9 +1,11 @@
-"""Places in a log as people write them: start, end, 42, -10, -15m, 2026-01-31, @1767225600000.
+"""Parses positions in a log as people write them: start, end, 42, -10, -15m, 2026-01-31,
+@1767225600000.
 
-The command line and the console read them here. What they pass:
-    field: The name of the option or input, for the error.
-    now_ms: What relative times count from.
-    zoned: Gives a zone to a time that was written without one.
+The command line and the console share this module. The parsers take these arguments:
+
+    field: The name of the option or input, for error messages.
+    now_ms: The time that relative times count back from.
+    zoned: A function that adds a time zone to a time that was written without one.
 """
 
 from __future__ import annotations
@@ -50,14 +52,16 @@ Zoned = Callable[[datetime], datetime]
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """`number` is an offset, a count of records before the end, or Unix milliseconds."""
+    """A position in a log. Depending on `kind`, `number` is an offset, a number of records before
+    the end, or a time in Unix milliseconds.
+    """
 
     kind: Literal["start", "end", "offset", "last", "time"]
     number: int = 0
 
 
 def read_place(field: str, text: str, now_ms: int, zoned: Zoned) -> Place:
-    """Raises ValueError, which lists the forms."""
+    """Parse a position. Raises ValueError with a message that lists the accepted forms."""
     if text.lower() in WORDS:
         return Place(WORDS[text.lower()])
     if re.fullmatch(r"-?[0-9]{1,19}", text) and abs(int(text)) <= OFFSET_MAX:
@@ -73,9 +77,9 @@ def read_place(field: str, text: str, now_ms: int, zoned: Zoned) -> Place:
 
 
 def read_time(field: str, text: str, now_ms: int, zoned: Zoned) -> int:
-    """Unix milliseconds. Numbers need an @ before them: without it they are offsets.
+    """Parse a time into Unix milliseconds. A number needs a leading @, or it would be an offset.
 
-    Raises ValueError when it is no time that a log can have.
+    Raises ValueError if the text is not a time, or is outside the years 1970 to 9999.
     """
     written = text.removeprefix("@")
     found: int | None = None
@@ -95,31 +99,30 @@ def read_time(field: str, text: str, now_ms: int, zoned: Zoned) -> int:
 
 
 def clipped(offset: int, bounds: tuple[int, int]) -> int:
-    """As far as the log reaches."""
+    """Return the offset, clamped to the log's start and end."""
     start, end = bounds
     return min(max(offset, start), end)
 
 
 @dataclass(frozen=True, slots=True)
 class TopicChoice:
-    """Partitions of a topic."""
+    """A selection of a topic's partitions."""
 
     topic: str
     numbers: tuple[int, ...] | None
-    """Ascending, each once; None: all."""
+    """The distinct partition numbers in ascending order, or None for all partitions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """From a place to another one, exclusive; `until` None: for ever."""
+    """A range of positions. `until` is exclusive, and None means that the range has no end."""
 
     start: Place
     until: Place | None = None
 
 
 def refuse_outside(place: Place, bounds: Mapping[tuple[str, int], tuple[int, int]]) -> None:
-    """Of several partitions an offset may lie outside of some, but not of all. Raises
-    CommandFailed."""
+    """Raise CommandFailed if the position is an offset that is outside all of these partitions."""
     if place.kind != "offset" or not bounds:
         return
     if not any(start <= place.number <= end for start, end in bounds.values()):

@@ -1,4 +1,7 @@
-"""Which records a `RecordFilter` passes. No regular expressions: the time of a match is bounded."""
+"""Decides which records pass a `RecordFilter`.
+
+Filters have no regular expressions, so the time that a match takes is bounded.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,14 @@ from streamlog.v1.record_pb2 import Record
 
 CONDITIONS_MAX: Final = 32
 WORDS_MAX: Final = 32
-"""Of a pattern, and of a key: its last word takes the rest."""
+"""The most words in a key pattern. A key is split into at most this many, and its last word takes
+the rest.
+"""
 NUMBER_BYTES_MAX: Final = 64
 
 
 def check_filter(wanted: RecordFilter) -> None:
-    """Raises INVALID_REQUEST."""
+    """Raise StreamlogError(INVALID_REQUEST) if the filter is invalid or too large."""
     conditions = [*wanted.all_of, *wanted.any_of, *wanted.none_of]
     if len(conditions) > CONDITIONS_MAX:
         raise _invalid(f"{len(conditions)} conditions, at most {CONDITIONS_MAX} are allowed")
@@ -35,7 +40,7 @@ def check_filter(wanted: RecordFilter) -> None:
 
 
 def passes(wanted: RecordFilter, record: Record) -> bool:
-    """A record without a key counts as having no words."""
+    """Return whether the record passes the filter. A missing key counts as a key without words."""
     return (
         (not wanted.key_pattern or _key_matches(wanted.key_pattern.encode(), record.key))
         and all(_holds(each, record) for each in wanted.all_of)
@@ -46,7 +51,7 @@ def passes(wanted: RecordFilter, record: Record) -> bool:
 
 def _key_matches(pattern: bytes, key: bytes) -> bool:
     words = key.split(b".", WORDS_MAX - 1) if key else []
-    reached = [0]  # How many words the pattern so far can stand for, ascending.
+    reached = [0]  # The numbers of words that the pattern so far can match, ascending.
     for part in pattern.split(b"."):
         if part == b"#":
             reached = list(range(reached[0], len(words) + 1))

@@ -1,13 +1,15 @@
-"""What a batch's payload holds: a RecordSet, plain or as one zstd frame.
+"""Encodes and decodes a batch's payload, which is a RecordSet, either plain or as one zstd frame.
 
-Shared by the client and the broker. Decoding trusts nothing: the content size is read from the
-zstd frame's own header and bounded before a byte is decompressed (the decompressor's
-`max_output_size` is only used when a frame does not say its size, so it bounds nothing), the
-window is bounded, one frame and no trailing data is taken. Protobuf makes a hundred bytes of an
-empty record's two, so where a payload may hold millions, they are counted before it is parsed.
+The client and the node share this module. Decoding treats the payload as untrusted:
 
-Compressors and decompressors are reused and not safe to share between threads: whoever calls
-owns them (`new_compressor`, `new_decompressor`).
+- The content size in the zstd frame's header is checked before anything is decompressed. The
+  decompressor's `max_output_size` would not help, because it applies only to frames without a size.
+- The window size is limited, and the payload must be exactly one frame.
+- An empty record takes two bytes, but about a hundred once Protobuf has parsed it. If a payload
+  could hold millions of records, they are counted before it is parsed.
+
+Compressors and decompressors are reusable but not thread-safe, so each caller owns its own
+(`new_compressor`, `new_decompressor`).
 
 Sources: RFC 8878 (frame header), python-zstandard's documentation of one-shot decompression.
 """
@@ -34,31 +36,33 @@ from streamlog.v1 import record_pb2
 ZSTD_LEVEL: Final = 1
 WINDOW_BYTES_MAX: Final = 8 * 1024 * 1024
 COMPRESS_FROM_BYTES: Final = 128
-"""Smaller sets are stored as they are: a zstd frame would save nothing worth its time."""
+"""Smaller record sets are stored uncompressed, because zstd would save too little."""
 RECORD_TAG: Final = 0x0A
-"""RecordSet.records."""
+"""The Protobuf tag of the field RecordSet.records."""
 HEADERS_MAX: Final = 255
-"""The most that native producers give a record."""
+"""The most headers that a record of a native producer may have."""
 KAFKA_HEADERS_MAX: Final = 65_536
-"""The most that a record of a Kafka producer may have. Kafka itself only limits the bytes."""
+"""The most headers that a record of a Kafka producer may have. Kafka itself limits only the bytes.
+"""
 
 _MESSAGE_TAGS: Final = b"\x0a\x8a\x1a\x9a"
 """Each record and header begins with one of these bytes; a tag may be a padded varint."""
 _UNCOUNTED_MAX: Final = 1 << 19
-"""Records and headers that are parsed without being counted first: some 50 MiB."""
+"""The most records and headers that are parsed without being counted first. They take about 50 MiB.
+"""
 _SPARE_HEADERS: Final = _UNCOUNTED_MAX + KAFKA_HEADERS_MAX
 """How many headers the records of a stored payload may have beyond HEADERS_MAX each, in total. A
 payload that was converted from Kafka's format holds at most 1 MiB of records, and one more record."""
 _WALKED_FROM_BYTES: Final = 256 * 1024
 """A shorter record's headers are counted by parsing it."""
 _FIXED_BYTES: Final = {1: 8, 5: 4}
-"""By wire type."""
+"""The size of a fixed-width Protobuf value, by wire type."""
 ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _FRAME_HEADER_BYTES_MAX: Final = 18
 
 
 class MalformedPayload(Exception):
-    """A payload that does not decode within its bounds; the message says which."""
+    """A payload is malformed or exceeds a limit. The message says how."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,19 +75,19 @@ class EncodedPayload:
 
 
 def new_compressor(level: int = ZSTD_LEVEL) -> zstandard.ZstdCompressor:
-    """Content size in the header: what every batch is compressed with."""
+    """Return a compressor for batches. It writes the content size into each frame's header."""
     return zstandard.ZstdCompressor(level=level, write_content_size=True)
 
 
 def new_decompressor() -> zstandard.ZstdDecompressor:
-    """With the window bound of the format."""
+    """Return a decompressor that enforces the format's limit on the window size."""
     return zstandard.ZstdDecompressor(max_window_size=WINDOW_BYTES_MAX)
 
 
 def encode_payload(
     record_set: record_pb2.RecordSet, compressor: zstandard.ZstdCompressor | None
 ) -> EncodedPayload:
-    """Serialize, and compress when a compressor is given and it shrinks.
+    """Serialize the records, and compress them if a compressor is given and that saves space.
 
     Raises ValueError above 64 MiB.
     """
@@ -103,9 +107,10 @@ def inflate(
     uncompressed_bytes: int,
     decompressor: zstandard.ZstdDecompressor,
 ) -> bytes:
-    """The serialized RecordSet of a payload that declares `uncompressed_bytes`, 0 to 64 MiB.
+    """Decompress a payload, and return the serialized RecordSet.
 
-    Raises MalformedPayload when codec, declared size, zstd header and content disagree.
+    Raises MalformedPayload if `uncompressed_bytes` is above 64 MiB, or if the codec, the declared
+    size, the zstd header and the content disagree.
     """
     if not 0 <= uncompressed_bytes <= PAYLOAD_BYTES_MAX:
         raise MalformedPayload(
@@ -199,8 +204,10 @@ def _values(message: bytes, count_max: int, what: str) -> Iterator[bytes]:
 
 
 def read_field(content: bytes, position: int) -> tuple[int, int, int]:
-    """Tag of the protobuf field that begins there, and start and end of its value. The end is beyond
-    the content if the field is not all there. Raises MalformedPayload."""
+    """Return the tag of the Protobuf field at `position`, and the start and end of its value.
+
+    If the field is truncated, the end lies beyond the content. Raises MalformedPayload.
+    """
     tag, start = _varint(content, position)
     if (wire_type := tag & 7) == 2:
         length, start = _varint(content, start)
@@ -231,9 +238,9 @@ def draft_of_values(
     timestamp_ms: int,
     compressor: zstandard.ZstdCompressor | None,
 ) -> BatchDraft:
-    """A batch with a record (null key, this timestamp) for each value, 1 to 16,384.
+    """Return a batch with one record per value. The records have no key and share the timestamp.
 
-    Raises ValueError outside the bounds.
+    Raises ValueError unless there are 1 to 16,384 values.
     """
     if not 1 <= len(values) <= RECORDS_PER_BATCH_MAX:
         raise ValueError(f"{len(values)} records, allowed are 1 to {RECORDS_PER_BATCH_MAX}")

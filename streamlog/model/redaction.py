@@ -95,7 +95,7 @@ def is_secret_name(name: str) -> bool:
 
 
 def _without_spaced_login(login: re.Match[str]) -> str:
-    """Tell a password with spaces from a URL that a sentence with an e-mail address follows."""
+    """Redact a password that has spaces, unless the match is a URL followed by an e-mail address."""
     password = login["password"]
     if _PORT.match(password):
         is_login = bool(login["path"]) and "/" not in password

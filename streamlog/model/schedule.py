@@ -1,4 +1,4 @@
-"""The limits of scheduled messages that clients know, too."""
+"""Defines the limits on scheduled messages that nodes and clients share."""
 
 from typing import Final
 

@@ -1,12 +1,12 @@
-"""What a failed unary call says beyond its status code: google.rpc.Status as bytes.
+"""Encodes and decodes the google.rpc.Status that describes a failed unary call.
 
-gRPC carries it in the `grpc-status-details-bin` trailer. Two details are used, as AIP-193 asks:
-`google.rpc.ErrorInfo` (a stable reason, the domain "streamlog", values for programs) and
-`google.rpc.RetryInfo` (how long to wait). Any gRPC client in any language can read them.
+gRPC carries it in the `grpc-status-details-bin` trailer, where clients in any language can read it.
+Following AIP-193, it has two details. `google.rpc.ErrorInfo` holds the stable reason, the domain
+"streamlog" and the metadata. `google.rpc.RetryInfo` says how long to wait.
 
-The three messages are declared here, in a descriptor pool of their own, instead of importing
-googleapis-common-protos: they are tiny and frozen, the wire format is the same, and a private
-pool can not collide with a program that has the real package loaded.
+The three messages are small and never change, so they are declared here instead of being imported
+from googleapis-common-protos. The wire format is the same. They live in a private descriptor pool,
+which cannot collide with that package if a program has loaded it.
 
 Source: google/rpc/status.proto, google/rpc/error_details.proto, google/protobuf/any.proto.
 """
@@ -23,21 +23,22 @@ from google.protobuf.message import DecodeError
 from streamlog.model.errors import Reason
 
 DOMAIN: Final = "streamlog"
-"""Domain of every reason; reasons of other domains are not ours to interpret."""
+"""The domain of streamlog's reasons. Reasons from other domains are ignored."""
 
 ERROR_INFO_URL: Final = "type.googleapis.com/google.rpc.ErrorInfo"
 RETRY_INFO_URL: Final = "type.googleapis.com/google.rpc.RetryInfo"
 
 BYTES_MAX: Final = 4_200
-"""Of what `encode` gives: clients take 8 KiB of trailers, where it is a third longer (base64) and
-the message stands beside it."""
+"""The size limit of an encoded status. Clients accept 8 KiB of trailers, base64 adds a third, and
+the trailers also hold the message.
+"""
 CUT: Final = "…"
-"""Ends a text that was too long."""
+"""The mark at the end of a truncated text."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusDetails:
-    """What the trailer of a failed call said. `reason` is empty when it named none of ours."""
+    """The decoded status of a failed call. `reason` is empty if the status has no streamlog reason."""
 
     code: int
     message: str
@@ -52,9 +53,9 @@ def encode(
     metadata: Mapping[str, str] | None = None,
     retry_after_ms: int = 0,
 ) -> bytes:
-    """Serialize a google.rpc.Status for a reason; the same arguments give the same bytes.
+    """Serialize a google.rpc.Status for a reason. The same arguments always give the same bytes.
 
-    Texts that make it longer than BYTES_MAX are cut, the longest first.
+    If the result would exceed BYTES_MAX, the longest texts are truncated.
     """
     values = dict(metadata or {})
     encoded = _encode(reason, message, values, retry_after_ms)
@@ -91,7 +92,7 @@ def _encode(
 
 
 def decode(details: bytes) -> StatusDetails | None:
-    """Read a serialized google.rpc.Status; None when the bytes are empty or are not one."""
+    """Parse a serialized google.rpc.Status. Return None if the bytes are empty or malformed."""
     if not details:
         return None
     try:

@@ -1,4 +1,4 @@
-"""How numbers, and text that users wrote, are shown to people.
+"""Formats numbers and user-supplied text for display.
 
 The command line, the console and the doctor share these functions.
 """
@@ -14,7 +14,7 @@ from typing import Final
 
 SUGGESTIONS_MAX: Final = 3
 REFUSED_SHOWN_MAX: Final = 5
-"""Partitions that an error names."""
+"""The most partitions that an error message lists."""
 _HIDDEN: Final = (
     r"\x00-\x1f\x7f-\x9f\u2028\u2029"  # Control characters and line breaks.
     r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u206f"  # Marks that change the direction of text.
@@ -67,7 +67,7 @@ def counted(number: int, noun: str, *, grouped: bool = False) -> str:
 
 
 def size_text(size_bytes: float) -> str:
-    """Bytes for people, with three significant digits: "1.50 MiB"."""
+    """Format a size with three significant digits, such as "1.50 MiB"."""
     size = float(size_bytes)
     for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
         if size < 1_000 or unit == "TiB":
@@ -78,7 +78,7 @@ def size_text(size_bytes: float) -> str:
 
 
 def duration_text(duration_ms: float) -> str:
-    """How long something lasts, for people: 0, 850 ms, 12.3 s, 4.0 min, 2.5 h, 3.1 d."""
+    """Format a duration, such as "0", "850 ms", "12.3 s", "4.0 min", "2.5 h" or "3.1 d"."""
     if duration_ms == 0:
         return "0"
     if duration_ms < 1_000:
@@ -94,7 +94,7 @@ def duration_text(duration_ms: float) -> str:
 
 
 def nearest(name: str, known: Sequence[str]) -> list[str]:
-    """Up to three names that look like it, whatever their case; the likeliest first."""
+    """Return up to three known names that resemble `name`, ignoring case, with the closest first."""
     by_lower: dict[str, list[str]] = {}
     for each in known:
         by_lower.setdefault(each.lower(), []).append(each)
@@ -103,13 +103,15 @@ def nearest(name: str, known: Sequence[str]) -> list[str]:
 
 
 def first_of(refused: Sequence[str]) -> str:
-    """What an error names of partitions."""
+    """Join the first few names for an error message, and say how many more there are."""
     more = len(refused) - REFUSED_SHOWN_MAX
     return ", ".join(refused[:REFUSED_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
-    """A field of a JSON object, and the one that says so when it is base64."""
+    """Return a JSON field for the bytes. If they are not UTF-8, use base64 and add
+    `FIELD_encoding`.
+    """
     if value is None:
         return {field: None}
     try:

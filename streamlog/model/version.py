@@ -1,4 +1,4 @@
-"""What the software calls itself in handshakes and logs."""
+"""Defines the software's name and version, as they appear in handshakes and logs."""
 
 from __future__ import annotations
 

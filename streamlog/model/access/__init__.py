@@ -1,1 +1,4 @@
-"""Who may do what, as values and pure functions that nodes and clients share (docs/explanation/security-model.md)."""
+"""Defines users, ACLs and permission checks as values and pure functions.
+
+Nodes and clients share this package. docs/explanation/security-model.md explains the model.
+"""

@@ -1,4 +1,4 @@
-"""Whether an entry is valid in itself."""
+"""Validates a single user, API key, role member, ACL or quota, without regard to other entries."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from streamlog.model.redaction import redacted_start
 
 TEXT_CHARACTERS_MAX: Final = 255
 EXPIRY_MS_MAX: Final = 253_402_214_400_000
-"""In the year 9999."""
+"""The latest expiry of an API key, which is in the year 9999."""
 _NAME = r"[a-zA-Z0-9._@-]{1,128}"
 _NAME_FORM = "1 to 128 characters of [a-zA-Z0-9._@-]"
 _USER = rf"{_NAME}|{OIDC}\S{{1,250}}"
@@ -54,7 +54,7 @@ def is_role_name(name: str) -> bool:
 
 
 def check_entry(entry: AccessEntry) -> None:
-    """Raises StreamlogError(INVALID_REQUEST), which names the field and what is allowed."""
+    """Raise StreamlogError(INVALID_REQUEST) for an invalid entry, naming the field and its range."""
     match entry:
         case User():
             _match("name", entry.name, _NAME, _NAME_FORM)

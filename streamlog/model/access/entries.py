@@ -1,7 +1,8 @@
-"""What a cluster keeps about its users; `proto/streamlog/v1/access_service.proto` has the ranges.
+"""Defines the entries that a cluster stores for access control: users, API keys, roles, ACLs and
+quotas.
 
-Each entry has a `key`: a second entry of that key takes the place of the first. Neither `repr` nor `str`
-shows a secret.
+Each entry has a `key`, and a new entry replaces an existing one with the same key. Neither `repr`
+nor `str` shows a secret. `proto/streamlog/v1/access_service.proto` documents the allowed values.
 """
 
 from __future__ import annotations
@@ -18,14 +19,15 @@ ANY: Final = "*"
 USER: Final = "User:"
 ROLE: Final = "Role:"
 OIDC: Final = "oidc:"
-"""Before the names of the OpenID provider's users, so that it can not name one of the cluster's."""
+"""The prefix of the OpenID provider's user names. It keeps the provider from naming a local user.
+"""
 API_KEY: Final = "slk_"
-"""Begins an API key, which goes on with its id, "_" and its secret."""
+"""The prefix of an API key's token. It is followed by the key's id, "_" and the secret."""
 API_KEY_RANDOM_BYTES: Final = 40
 
 
 class ResourceType(IntEnum):
-    """What an ACL is about."""
+    """The type of resource that an ACL applies to."""
 
     TOPIC = 2
     GROUP = 3
@@ -33,7 +35,7 @@ class ResourceType(IntEnum):
 
 
 class Operation(IntEnum):
-    """What is done with a resource."""
+    """An operation that an ACL allows or denies."""
 
     ALL = 2
     READ = 3
@@ -50,11 +52,11 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     ResourceType.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE),
     ResourceType.CLUSTER: (Operation.ALTER, Operation.DESCRIBE),
 }
-"""That each type of resource has, besides ALL."""
+"""The operations that each type of resource supports, besides ALL."""
 
 
 def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:
-    """For sentences: "topic 'orders'", "all groups", "the cluster"."""
+    """Describe a resource for a message, such as "topic 'orders'", "all groups" or "the cluster"."""
     kind = resource_type.name.lower()
     if resource_type is ResourceType.CLUSTER:
         return "the cluster"
@@ -65,7 +67,7 @@ def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = Fa
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A person or a program."""
+    """A person or a program that can log in, with its password credentials."""
 
     name: str
     credentials: tuple[ScramCredential, ...] = ()
@@ -80,13 +82,13 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class ApiKey:
-    """What is kept of a bearer token that has the rights of a user."""
+    """The stored form of a bearer token that has the permissions of a user."""
 
     key_id: str
     user: str = ""
     token_hash: bytes = field(default=b"", repr=False)
     expires_at_ms: int = 0
-    """Unix milliseconds; 0: never."""
+    """When the key expires, in Unix milliseconds, or 0 if it never does."""
     description: str = ""
 
     @property
@@ -99,7 +101,7 @@ class ApiKey:
 
 @dataclass(frozen=True, slots=True)
 class RoleMember:
-    """A user has a role."""
+    """The membership of one user in one role."""
 
     role: str
     user: str
@@ -114,10 +116,10 @@ class RoleMember:
 
 @dataclass(frozen=True, slots=True)
 class Acl:
-    """Allows or denies one operation."""
+    """A rule that allows or denies a principal one operation on a resource."""
 
     principal: str
-    """ "User:alice", "Role:analysts" or "User:*"."""
+    """The principal, such as "User:alice", "Role:analysts" or "User:*"."""
     operation: Operation
     resource_type: ResourceType
     name: str = ANY
@@ -136,10 +138,10 @@ class Acl:
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """What a user may use of each node; 0: unlimited."""
+    """The rates that a user may use on each node. A rate of 0 is unlimited."""
 
     user: str
-    """ "*": each user without a quota of its own."""
+    """The user's name, or "*" for every user who has no quota of their own."""
     produce_bytes_per_second: int = 0
     fetch_bytes_per_second: int = 0
     calls_per_second: int = 0
@@ -151,7 +153,7 @@ class Quota:
 
     @property
     def rates(self) -> Mapping[str, int]:
-        """By the names of their fields."""
+        """The rates, by field name."""
         return {name: getattr(self, name) for name in self.__match_args__[1:]}
 
     def __str__(self) -> str:
@@ -163,29 +165,29 @@ AccessEntry = User | ApiKey | RoleMember | Acl | Quota
 
 @dataclass(frozen=True, slots=True)
 class AccessDecision:
-    """Whether a principal may do something."""
+    """The result of checking whether a principal may perform an operation."""
 
     principal: str
     operation: Operation
     allowed: bool
     acl: Acl | None
-    """That decides; None: no ACL allows it."""
+    """The ACL that decided, or None if no ACL allows the operation."""
 
 
 def new_api_key(user: str, random: bytes) -> tuple[ApiKey, str]:
-    """A key and its token, of API_KEY_RANDOM_BYTES that nobody can guess."""
+    """Return a new key and its token. `random` must be API_KEY_RANDOM_BYTES unguessable bytes."""
     key_id = random[:8].hex()
     token = f"{API_KEY}{key_id}_{random[8:].hex()}"
     return ApiKey(key_id, user, token_hash(token)), token
 
 
 def token_hash(token: str) -> bytes:
-    """A fast hash is enough for a secret of 256 random bits."""
+    """Return the hash that is stored for a token. A fast hash suffices for 256 random bits."""
     return hashlib.sha256(token.encode(errors="replace")).digest()
 
 
 def without_secrets(entry: AccessEntry) -> AccessEntry:
-    """As it may be shown."""
+    """Return the entry without its salts, keys and hashes, so that it can be shown."""
     match entry:
         case User():
             shown = (ScramCredential(each.mechanism, each.iterations) for each in entry.credentials)

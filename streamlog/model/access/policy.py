@@ -1,8 +1,10 @@
-"""What a cluster's entries allow: Kafka's model, with roles.
+"""Decides what a cluster's ACLs allow. The model is Kafka's, with roles added.
 
-A denial wins, and what no ACL allows is denied. Who is allowed READ, WRITE, DELETE or ALTER is allowed
-DESCRIBE; a denial implies nothing. A decision costs a look-up for each principal of the user and each
-length of its prefixes, however many ACLs there are.
+A denial overrides any allowance, and an operation that no ACL allows is denied. Allowing READ,
+WRITE, DELETE or ALTER also allows DESCRIBE, but denying one of them denies nothing else.
+
+A decision takes one lookup per principal of the user and per distinct prefix length, regardless of
+the number of ACLs.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Ope
 
 
 class _Acls:
-    """Of one principal and one type of resource."""
+    """The ACLs of one principal for one type of resource, indexed by name and by prefix."""
 
     def __init__(self) -> None:
         self._by_name: dict[str, list[Acl]] = {}
@@ -58,7 +60,7 @@ class _Acls:
 
 
 class Policy:
-    """Entries, indexed; it never changes."""
+    """An immutable index of a cluster's access entries, which answers permission checks."""
 
     def __init__(self, entries: Iterable[AccessEntry] = ()) -> None:
         self.users: dict[str, User] = {}
@@ -84,20 +86,20 @@ class Policy:
                     assert_never(entry)
 
     def quota_of(self, user: str) -> Quota | None:
-        """Its own, or that of all users."""
+        """Return the user's own quota, or else the default quota for all users."""
         return self._quotas.get(user) or self._quotas.get(ANY)
 
     def roles_of(self, user: str, given: Iterable[str] = ()) -> list[str]:
-        """Ascending, with those `given` by the OpenID provider."""
+        """Return the user's roles in sorted order, including those `given` by the OpenID provider."""
         return sorted({*self._roles.get(user, ()), *given})
 
     def principals_of(self, user: str, given_roles: Iterable[str] = ()) -> list[str]:
-        """All that an ACL may call the user, its own name first."""
+        """Return every principal by which an ACL can refer to the user, starting with its name."""
         roles = self.roles_of(user, given_roles)
         return [USER + user, *(ROLE + role for role in roles), USER + ANY]
 
     def everybody(self) -> Iterator[list[str]]:
-        """The principals of each role and user that an entry names."""
+        """Yield the principals of each user and role that an ACL or a role membership names."""
         named = {principal for principal, _ in self._acls} | {USER + user for user in self._roles}
         for each in sorted(named):
             yield [each] if each.startswith(ROLE) else self.principals_of(each.removeprefix(USER))
@@ -111,9 +113,13 @@ class Policy:
         *,
         prefixed: bool = False,
     ) -> AccessDecision:
-        """About a resource; with `prefixed` about every one whose name may ever begin so."""
+        """Decide whether the principals may perform the operation on a resource.
+
+        With `prefixed`, decide for every resource, present or future, whose name begins with
+        `name`.
+        """
         allowing = None
-        # It holds records of all topics, so "*" would get round a denial of one.
+        # __schedules holds records of all topics, so a wildcard would bypass a denial on one topic.
         by_name_only = (operation, name) == (Operation.READ, SCHEDULES)
         for principal in principals:
             acls = self._acls.get((principal, resource_type))

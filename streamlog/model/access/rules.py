@@ -1,5 +1,8 @@
-"""Who may call each method. The node's checks, docs/reference/permissions.md and the tests are made of this table;
-a node that serves a method without a rule does not start. Nodes may call everything."""
+"""Lists who may call each method, and which permissions the call needs.
+
+The node's checks, docs/reference/permissions.md and the tests are all derived from these tables. A
+node that serves a method without a rule does not start. Nodes may call every method.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from streamlog.model.access.entries import Operation, ResourceType
 
 
 class Callers(Enum):
-    """Who may call at all."""
+    """The kind of caller that a method accepts."""
 
     ANYBODY = "anybody"
     USERS = "users"
@@ -21,36 +24,41 @@ class Callers(Enum):
 
 
 class Usage(Enum):
-    """What a call counts as; the values are fields of `Quota`."""
+    """The quota that a call counts toward. Each value is the name of a field of `Quota`."""
 
     CALL = "calls_per_second"
     PRODUCE = "produce_bytes_per_second"
     FETCH = "fetch_bytes_per_second"
     CHANGE = "changes_per_second"
-    """It is written to the audit log, too."""
+    """Such a call is also written to the audit log."""
 
 
 @dataclass(frozen=True, slots=True)
 class Right:
-    """An operation on resources of one type."""
+    """A permission that a rule requires: an operation on resources of one type."""
 
     resource_type: ResourceType
     operation: Operation
     field: str = ""
-    """Path of the request's field that names them; a number there is a topic's id. It may end
-    with the `[key]` of a map."""
+    """The path of the request field that names the resources. It may end with the `[key]` of a map.
+    A number in that field is a topic's id.
+    """
     is_pattern: bool = False
-    """The field is a pattern: the right is needed on every name that begins as it does."""
+    """Whether the field holds a pattern. The permission is then needed on every name that begins
+    with the pattern's literal prefix.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Of one method."""
+    """The access rule of one method."""
 
     needs: tuple[Right, ...] = ()
-    """Without one of them the call is refused, or the stream ended."""
+    """The permissions without which the call is refused, or the stream is ended."""
     each: Right | None = None
-    """What the handler asks `Call.permit` for: an entry is refused alone, or left out of a list."""
+    """The permission that the handler checks per entry with `Call.permit`. An entry without it is
+    refused on its own, or is left out of a list.
+    """
     usage: Usage = Usage.CALL
     callers: Callers = Callers.USERS
 
@@ -71,13 +79,16 @@ _WRITE = Rule(each=_topic(Operation.WRITE), usage=Usage.PRODUCE)
 _DESCRIBE_CLUSTER = Rule((Right(ResourceType.CLUSTER, _DESCRIBE),))
 _ALTER_CLUSTER = _change(Right(ResourceType.CLUSTER, Operation.ALTER))
 _RECOVER = Rule(usage=Usage.CHANGE, callers=Callers.NODES)
-"""It must work while no user can be read."""
+"""Forced recovery needs a node's certificate, because it must work while the users are unreadable.
+"""
 _DEFINE_QUEUE = (
     _group(_DELETE, "queue"),
     _topic(_READ, "definition.bindings.topic"),
     _topic(Operation.WRITE, "definition.settings[dead.letter.topic]"),
 )
-"""A queue has the rights of the group of its name. Who defines it can make it drop messages."""
+"""A queue uses the ACLs of the group resource with its name. Defining a queue needs DELETE, because
+a definition can make the queue drop messages.
+"""
 
 RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     "streamlog.v1.RecordService": {
@@ -180,16 +191,18 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     "streamlog.cluster.v1.WatermarkService": {"Watermarks": _NODES},
 }
-"""By service and method."""
+"""The rules of the gRPC methods, by service and method."""
 
 
 @dataclass(frozen=True, slots=True)
 class Delegation:
-    """Work that the cluster does later on a user's behalf. It is held while the owner lacks a right."""
+    """Work that the cluster does later on a user's behalf. It waits while the owner lacks a
+    permission.
+    """
 
     owner: str
     needs: tuple[Right, ...]
-    """The `field` of each right says in words which resource it is about."""
+    """The owner's required permissions. Here each `field` describes the resource in words."""
 
 
 _QUEUE_OWNER = "the queue's owner"
@@ -217,11 +230,13 @@ DELEGATIONS: Final[Mapping[str, Delegation]] = {
         (_topic(_READ, "the source's topics"), _topic(Operation.WRITE, "the destination's topic")),
     ),
 }
-"""By what is done. To create or alter a queue, the caller needs all of these that the queue uses."""
+"""The delegations, by a description of the work. To create or alter a queue, the caller needs the
+permissions of each delegation that the queue uses.
+"""
 
 _ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
 _NATIVE = Rule()
-"""The handler calls methods of the table above as the user."""
+"""The handler calls native methods as the user, so their entries in `RULES` apply."""
 _MEMBER = Rule((_group(_READ, "group_id"),))
 
 KAFKA_RULES: Final[Mapping[str, Rule]] = {
@@ -273,4 +288,4 @@ KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "AlterUserScramCredentials": _NATIVE,
     "DescribeClientQuotas": _DESCRIBE_CLUSTER,
 }
-"""By the name of the API in Kafka's protocol."""
+"""The rules of Kafka's APIs, by their names in Kafka's protocol."""

@@ -1,8 +1,8 @@
-"""SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), both sides, without channel binding.
+"""Implements both sides of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677).
 
-The node keeps what verifies a password and does not suffice to log in. Passwords are UTF-8 and not
-normalised, as in Kafka, so one stored credential serves its clients, too. Callers bring the random nonces
-and salts.
+A node stores a credential that can verify a password but does not suffice to log in. As in Kafka,
+passwords are UTF-8 and are not normalised, so the same credential serves Kafka's clients. Channel
+binding is not supported. Callers supply the random nonces and salts.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 SHA_256: Final = "SCRAM-SHA-256"
 SHA_512: Final = "SCRAM-SHA-512"
 MECHANISMS: Final = {SHA_256: "sha256", SHA_512: "sha512"}
-"""With the names of their hash functions."""
+"""The name of each mechanism's hash function."""
 ITERATIONS: Final = 8_192
 ITERATIONS_MIN: Final = 4_096
 ITERATIONS_MAX: Final = 16_384
@@ -37,12 +37,14 @@ _NO_BINDING = b"n,,"
 
 
 class ScramFailed(Exception):
-    """The other side's message is malformed, or proves nothing. The text repeats none of it."""
+    """The other side's message is malformed, or its proof is wrong. The text never quotes the
+    message.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class ScramCredential:
-    """What a node keeps of a password."""
+    """The values that a node stores to verify a password."""
 
     mechanism: str
     iterations: int
@@ -52,33 +54,39 @@ class ScramCredential:
 
 
 def salted_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
-    """The slow step: some milliseconds."""
+    """Return SCRAM's SaltedPassword. This is the slow step, and takes a few milliseconds."""
     return hashlib.pbkdf2_hmac(MECHANISMS[mechanism], password.encode(), salt, iterations)
 
 
 def derive(
     mechanism: str, password: str, salt: bytes, iterations: int = ITERATIONS
 ) -> ScramCredential:
-    """The credential of a password. `salt`: SALT_BYTES random ones, for this mechanism alone."""
+    """Return the credential for a password.
+
+    `salt` must be SALT_BYTES random bytes that are used for this mechanism only.
+    """
     salted = salted_password(mechanism, password, salt, iterations)
     return from_salted(mechanism, salted, salt, iterations)
 
 
 def from_salted(mechanism: str, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
-    """The credential of a salted password, which Kafka's clients send."""
+    """Return the credential for a salted password, which is the form that Kafka's clients send."""
     _, stored_key, server_key = _keys(MECHANISMS[mechanism], salted)
     return ScramCredential(mechanism, iterations, salt, stored_key, server_key)
 
 
 def decoy(mechanism: str, user: str, key: bytes) -> ScramCredential:
-    """For a user that has none: it looks real, is always the same, and no password fits it."""
+    """Return a fake credential, so that a login does not reveal that a user has none.
+
+    It looks real and is the same on every call, and no password matches it.
+    """
     salt = hmac.digest(key, f"{mechanism} {user}".encode(), "sha256")
     zeros = bytes(hashlib.new(MECHANISMS[mechanism]).digest_size)
     return ScramCredential(mechanism, ITERATIONS, salt, zeros, zeros)
 
 
 class ScramServer:
-    """The node's side of one exchange. Each step raises ScramFailed."""
+    """The node's side of one SCRAM exchange. Each step may raise ScramFailed."""
 
     def __init__(self, client_first: bytes) -> None:
         parts = _parse(_CLIENT_FIRST, client_first, "client-first")
@@ -86,10 +94,10 @@ class ScramServer:
         if acts_as not in (None, name):
             raise ScramFailed("a user can not act as another one")
         self.user = name.replace(b"=2C", b",").replace(b"=3D", b"=").decode(errors="replace")
-        """Who the client says it is."""
+        """The user name that the client claims. It is unverified until `final` returns."""
 
     def first(self, credential: ScramCredential, random: bytes) -> bytes:
-        """The server-first-message."""
+        """Return the server-first-message."""
         self._credential, self._nonce = credential, self._client_nonce + b64encode(random)
         salt = b64encode(credential.salt)
         message = b"r=%b,s=%b,i=%d" % (self._nonce, salt, credential.iterations)
@@ -97,9 +105,9 @@ class ScramServer:
         return message
 
     def final(self, client_final: bytes) -> bytes:
-        """The server-final-message, when the client proved that it knows the password."""
+        """Verify that the client knows the password, and return the server-final-message."""
         signed, binding, nonce, proof = _parse(_CLIENT_FINAL, client_final, "client-final")
-        # Before 2.6.1 librdkafka repeats its own nonce in front.
+        # Before version 2.6.1, librdkafka prepends its own nonce a second time.
         nonces = (self._nonce, self._client_nonce + self._nonce)
         if nonce not in nonces or b64decode(binding) != self._header:
             raise ScramFailed("the client-final-message belongs to another exchange")
@@ -112,7 +120,7 @@ class ScramServer:
 
 
 class ScramClient:
-    """The client's side of one exchange. Each step raises ScramFailed."""
+    """The client's side of one SCRAM exchange. Each step may raise ScramFailed."""
 
     def __init__(self, mechanism: str, user: str, random: bytes) -> None:
         self._digest, self._nonce = MECHANISMS[mechanism], b64encode(random)
@@ -122,7 +130,7 @@ class ScramClient:
         """The client-first-message."""
 
     def challenge(self, server_first: bytes) -> tuple[bytes, int]:
-        """Salt and iterations for `salted_password`."""
+        """Read the server-first-message, and return the salt and iterations for `salted_password`."""
         nonce, salt, count = _parse(_SERVER_FIRST, server_first, "server-first")
         if not nonce.startswith(self._nonce) or nonce == self._nonce:
             raise ScramFailed("the server-first-message belongs to another exchange")
@@ -135,7 +143,7 @@ class ScramClient:
         return b64decode(salt), iterations
 
     def final(self, salted: bytes) -> bytes:
-        """The client-final-message."""
+        """Return the client-final-message."""
         signed = b"c=%b,r=%b" % (b64encode(_NO_BINDING), self._nonce)
         transcript = self._transcript + b"," + signed
         client_key, stored_key, server_key = _keys(self._digest, salted)
@@ -144,13 +152,13 @@ class ScramClient:
         return signed + b",p=" + b64encode(proof)
 
     def verify(self, server_final: bytes) -> None:
-        """The node proves that it has the user's credential."""
+        """Verify the node's proof that it has the user's credential."""
         if not hmac.compare_digest(server_final.partition(b",")[0], self._expected):
             raise ScramFailed("the node does not have the user's credential")
 
 
 def _keys(digest: str, salted: bytes) -> tuple[bytes, bytes, bytes]:
-    """ClientKey, StoredKey, ServerKey."""
+    """Return SCRAM's ClientKey, StoredKey and ServerKey."""
     client_key = hmac.digest(salted, b"Client Key", digest)
     server_key = hmac.digest(salted, b"Server Key", digest)
     return client_key, hashlib.new(digest, client_key).digest(), server_key

@@ -1,1 +1,1 @@
-"""Typed settings of topics and nodes: key, default, range, unit and documentation in one place."""
+"""Declares the settings of nodes, topics and queues, each with its default, range and description."""

@@ -1,6 +1,6 @@
-"""Settings whose values are addresses: one host:port, the list of controllers, listeners for clients.
+"""Defines the settings that hold addresses: one host:port, the controllers, and the listeners.
 
-An IPv6 host is written in brackets, "[::1]:9092".
+An IPv6 host is written in brackets, as in "[::1]:9092".
 """
 
 from __future__ import annotations
@@ -22,20 +22,22 @@ KAFKA: Final = "kafka"
 KAFKA_TLS: Final = "kafka-tls"
 KAFKA_MTLS: Final = "kafka-mtls"
 PROTOCOLS: Final = (GRPC, GRPC_TLS, GRPC_MTLS, KAFKA, KAFKA_TLS, KAFKA_MTLS)
-"""That clients may speak to a listener: in clear text, with TLS, with TLS and a client certificate."""
+"""The protocols of listeners. Each API comes in clear text, with TLS, and with mutual TLS."""
 CLEAR_TEXT: Final = (GRPC, KAFKA)
 MUTUAL_TLS: Final = (GRPC_MTLS, KAFKA_MTLS)
 CLIENTS: Final = "clients"
-"""Name of the listener that the settings bind and advertised describe."""
+"""The name of the listener that the settings `bind` and `advertised` describe."""
 RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")
-"""Listeners of every node: for clients, for the other nodes, for calls within the node."""
+"""The names of the listeners that every node has: for clients, for other nodes, and for local
+calls.
+"""
 _LISTENER_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)")
 _ADDRESS_FORM = f"host:port with a port of 0 to {PORT_MAX}"
 
 
 def split_address(address: str) -> tuple[str, int] | None:
-    """Host (without brackets) and port, or None when it is not an address."""
+    """Return the host, without brackets, and the port. Return None if the address is invalid."""
     host, colon, port = address.rpartition(":")
     if not colon or not _HOST.fullmatch(host):
         return None
@@ -45,17 +47,17 @@ def split_address(address: str) -> tuple[str, int] | None:
 
 
 def host_of(address: str) -> str:
-    """Host of a checked address, without brackets."""
+    """Return the host of a validated address, without brackets."""
     return address.rpartition(":")[0].strip("[]")
 
 
 def port_of(address: str) -> int:
-    """Port of a checked address."""
+    """Return the port of a validated address."""
     return int(address.rpartition(":")[2])
 
 
 def is_loopback(host: str) -> bool:
-    """The host can be reached from this machine only; a name other than localhost is not."""
+    """Return whether the host is a loopback address or "localhost". Other names are not resolved."""
     if host == "localhost":
         return True
     try:
@@ -65,7 +67,7 @@ def is_loopback(host: str) -> bool:
 
 
 def is_unspecified(host: str) -> bool:
-    """The host stands for every address of the machine."""
+    """Return whether the host is a wildcard address, such as 0.0.0.0."""
     try:
         return ipaddress.ip_address(host).is_unspecified
     except ValueError:
@@ -74,7 +76,7 @@ def is_unspecified(host: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class AddressSetting(Setting[str]):
-    """host:port; empty too when it is optional."""
+    """A setting that holds host:port. An optional one may also be empty."""
 
     optional: bool = False
 
@@ -92,7 +94,7 @@ class AddressSetting(Setting[str]):
 
 @dataclass(frozen=True, slots=True)
 class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
-    """Pairs of node id and address; as text "1@host:port,2@host:port"."""
+    """A setting that holds pairs of node id and address, written as "1@host:port,2@host:port"."""
 
     @property
     def allowed(self) -> str:
@@ -111,7 +113,7 @@ class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
         return self.check(tuple(pairs))
 
     def check(self, value: object) -> tuple[tuple[int, str], ...]:
-        """Checked, and sorted by node id."""
+        """Validate the pairs, and return them sorted by node id."""
         if not isinstance(value, tuple) or len(value) > CONTROLLERS_MAX:
             raise refusal(self.key, value, self.allowed)
         for pair in value:
@@ -134,18 +136,18 @@ class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
 
 @dataclass(frozen=True, slots=True)
 class ListenerConfig:
-    """An address for clients."""
+    """A named address on which a node serves clients with one protocol."""
 
     name: str
     protocol: str
     """One of PROTOCOLS."""
     bind: str
     advertised: str = ""
-    """Where its clients reach the node; empty: the bound address."""
+    """The address at which clients reach the listener. Empty means the same as `bind`."""
 
     @property
     def is_kafka(self) -> bool:
-        """Its clients are Kafka's."""
+        """Whether the listener serves Kafka's protocol."""
         return self.protocol.startswith(KAFKA)
 
     def __str__(self) -> str:
@@ -155,7 +157,7 @@ class ListenerConfig:
 
 @dataclass(frozen=True, slots=True)
 class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
-    """As text "name=protocol@host:port/host:port", joined by commas."""
+    """A setting that holds listeners, each written as "name=protocol@host:port/host:port"."""
 
     @property
     def allowed(self) -> str:
@@ -177,7 +179,7 @@ class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
         return self.check(tuple(listeners))
 
     def check(self, value: object) -> tuple[ListenerConfig, ...]:
-        """Checked, each with its advertised address."""
+        """Validate the listeners, and return them with their advertised addresses filled in."""
         if not isinstance(value, tuple) or len(value) > LISTENERS_MAX:
             raise refusal(self.key, value, self.allowed)
         names = list(RESERVED_NAMES)

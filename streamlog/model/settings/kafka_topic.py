@@ -59,7 +59,9 @@ _RENAMED: Final = {
     "compression.level": "compression.zstd.level",
 }
 _NATIVE_ONLY: Final = ("deduplication.window.ms",)
-"""Kafka's records have no ids, and tools that copy settings to Kafka would fail on it."""
+"""The settings that are hidden from Kafka's clients. Kafka's records have no ids, and tools that
+copy settings to Kafka would fail on this key.
+"""
 KEYS: Final = {_RENAMED.get(key, key): key for key in TOPIC_SETTINGS if key not in _NATIVE_ONLY}
 """The native keys, by Kafka's names."""
 _WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
@@ -105,7 +107,9 @@ _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "segment.jitter.ms": IntegerSetting(0, 0, _LONG_MAX),
     "unclean.leader.election.enable": BooleanSetting(False),
 }
-"""With the value that is described by default, and the values that Kafka allows."""
+"""The settings that are accepted but have no effect, with their reported defaults and Kafka's
+ranges.
+"""
 _NEVER_TRUE: Final = {
     "remote.storage.enable": "tiered storage is not supported, so all records stay on the nodes' disks",
     "unclean.leader.election.enable": (
@@ -115,7 +119,7 @@ _NEVER_TRUE: Final = {
 _ALWAYS_MET: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
 """Every accepted value of these holds, because a majority fsyncs each write."""
 _REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
-"""Described only where they were declared: a tool could not copy them to Kafka 4."""
+"""These are reported only if they were declared, because a tool could not copy them to Kafka 4."""
 NAMES: Final = (*KEYS, *_WITHOUT_EFFECT, _DIFFERENCE)
 
 

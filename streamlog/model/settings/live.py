@@ -1,9 +1,9 @@
-"""The settings of a node that runs, some of which may change under it.
+"""Holds the settings of a running node, and applies changes to those that are marked `live`.
 
-Whoever holds a `LiveSettings` asks for `now` each time; a setting that is not `live` is the same
-as long as the node runs.
+Read `LiveSettings.now` on each use instead of keeping a copy. A setting that is not `live` keeps
+its value until the node restarts.
 
-Invariant: `now` is valid as a whole, and changes as a whole.
+Invariant: `now` is always a valid `NodeConfig`, and it is replaced atomically.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from streamlog.model.settings.setting import field_of
 
 @dataclass(frozen=True, slots=True)
 class SettingsChange:
-    """What became of new settings. Values are text, by key."""
+    """The outcome of applying new settings. Each mapping holds the new values as text, by key."""
 
     changed: dict[str, str]
-    """In force now."""
+    """The settings that have taken effect."""
     need_restart: dict[str, str]
-    """They differ, and take effect at the next start."""
+    """The settings that differ, but take effect only at the next start."""
 
 
 class LiveSettings:
-    """The settings in force."""
+    """The current settings of a running node."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._now = config
@@ -34,16 +34,19 @@ class LiveSettings:
 
     @property
     def now(self) -> NodeConfig:
-        """All of them, at this moment."""
+        """The settings that are in effect at this moment."""
         return self._now
 
     def on_change(self, listener: Callable[[NodeConfig], None]) -> None:
-        """Call back after each change, with all of them."""
+        """Call `listener` with the complete new settings after each change."""
         self._listeners.append(listener)
 
     def apply(self, wanted: NodeConfig) -> SettingsChange:
-        """Take over what may change now. Raises StreamlogError(INVALID_CONFIG), and nothing has
-        changed, when the settings do not go with those that stay."""
+        """Apply the live settings of `wanted`, and report the others that differ.
+
+        Raises StreamlogError(INVALID_CONFIG), and changes nothing, if the new values conflict with
+        the settings that cannot change.
+        """
         changed: dict[str, str] = {}
         need_restart: dict[str, str] = {}
         values: dict[str, object] = {}

@@ -1,9 +1,9 @@
-"""Settings of a node: who it is, where it listens, and the bounds of everything in it.
+"""Declares the settings of a node: its identity, addresses, security and limits.
 
-Sources in falling order of precedence are the command line, the environment and a file; whoever
-reads them hands text by key to `NodeConfig.from_text`, or builds a NodeConfig of values.
+The command line overrides the environment, which overrides the file. The code that reads those
+sources passes the merged text values to `NodeConfig.from_text`.
 
-Invariant: a NodeConfig that exists is valid, cross-checks included.
+Invariant: every NodeConfig is valid, including the constraints between its settings.
 """
 
 from __future__ import annotations
@@ -41,14 +41,15 @@ from streamlog.model.settings.setting import (
 
 NODE_ID_MAX = 2**31 - 1
 ELECTION_HEARTBEATS_MIN = 3
-"""An election timeout spans at least this many heartbeats: one may be lost, one late."""
+"""The fewest heartbeats per election timeout. It allows for one that is lost and one that is late.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """The settings in force for a node."""
+    """The validated settings of a node."""
 
-    # Identity and place.
+    # Identity and addresses.
     node_id: int = setting(
         IntegerSetting(1, 1, NODE_ID_MAX),
         "The id of this node. Each node of a cluster needs a different id.",
@@ -87,7 +88,7 @@ class NodeConfig:
         "The nodes that store the cluster's metadata. Give every node the same list. If it is"
         " empty, this node is the only controller.",
     )
-    """(node id, address), by node id."""
+    """Pairs of node id and address, sorted by node id."""
     bootstrap: bool = setting(
         BooleanSetting(False),
         "Whether the controllers form a new cluster when all their data directories are empty."
@@ -300,7 +301,7 @@ class NodeConfig:
         "How many records an internal log may gain before a snapshot replaces it. The node takes"
         " a snapshot when it reaches either this limit or snapshot.bytes.",
     )
-    # Topics that say nothing themselves.
+    # Defaults for new topics.
     default_partitions: int = setting(
         IntegerSetting(1, 1, 10_000),
         "The number of partitions of a topic that is created without specifying one.",
@@ -441,6 +442,7 @@ class NodeConfig:
         " that the request fails, but it may still take effect.",
         live=True,
     )
+    # Background work.
     retention_check_ms: int = setting(
         IntegerSetting(30_000, 100, 3_600_000),
         "How often the node looks for segments that are beyond their topic's retention.ms or"
@@ -497,7 +499,7 @@ class NodeConfig:
     )
 
     def __post_init__(self) -> None:
-        """Raises StreamlogError(INVALID_CONFIG) for a value that is not allowed."""
+        """Validate the settings and fill in implied values. Raises StreamlogError(INVALID_CONFIG)."""
         for key, each in NODE_SETTINGS.items():
             object.__setattr__(self, field_of(key), each.check(getattr(self, field_of(key))))
         for key, value in implied(self).items():
@@ -513,11 +515,11 @@ class NodeConfig:
             )
 
     def __getitem__(self, key: str) -> Any:
-        """The value of a setting."""
+        """Return the value of the setting with this key."""
         return getattr(self, field_of(key))
 
     def _check_addresses(self) -> None:
-        """Refuse what can not be bound or reached; fill in what was left out."""
+        """Reject conflicting or unreachable addresses, and default `advertised` and `controllers`."""
         if self.peer_port and self.bind.endswith(f":{self.peer_port}"):
             raise refusal(
                 "peer.port", self.peer_port, f"another port than that of bind ({self.bind})"
@@ -547,7 +549,7 @@ class NodeConfig:
             )
 
     def _check_listeners(self) -> None:
-        """Refuse a port that is taken, and an address that is of no use to clients."""
+        """Reject a listener whose port is taken, or whose advertised address clients cannot reach."""
         taken = {
             port_of(self.bind): "bind",
             self.peer_port: "peer.port",
@@ -565,7 +567,7 @@ class NodeConfig:
 
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]:
-        """All listeners for clients; the first one is that of `bind`."""
+        """All listeners for clients, starting with the one that `bind` describes."""
         return (
             ListenerConfig(CLIENTS, self.bind_protocol, self.bind, self.advertised),
             *self.listeners,
@@ -573,21 +575,23 @@ class NodeConfig:
 
     @property
     def is_controller(self) -> bool:
-        """The node is one of the controllers."""
+        """Whether the node is one of the controllers."""
         return any(node_id == self.node_id for node_id, _ in self.controllers)
 
     @property
     def bootstraps_alone(self) -> bool:
-        """The node forms a cluster of its own while its directory is blank."""
+        """Whether the node forms a cluster on its own if its data directory is empty."""
         return self.bootstrap and len(self.controllers) == 1
 
     @classmethod
     def from_text(cls, values: Mapping[str, str]) -> NodeConfig:
-        """Defaults, changed by text values by key. Raises StreamlogError(INVALID_CONFIG)."""
+        """Parse text values by key, with defaults for the rest. Raises
+        StreamlogError(INVALID_CONFIG).
+        """
         parsed = parse_settings(values, NODE_SETTINGS, "a node")
         fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
         return cls(**fields)
 
 
 NODE_SETTINGS: Final = settings_of(NodeConfig)
-"""By key."""
+"""The settings of a node, by key."""

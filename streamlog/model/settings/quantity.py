@@ -1,12 +1,12 @@
-"""Times and sizes as people write and read them: 7d, 1h30m, 64 MiB, 1GB.
+"""Parses and formats times and sizes with units, such as 7d, 1h30m, 64 MiB and 1GB.
 
 | unit of the setting | what may follow a number |
 |---|---|
 | ms | ms, s, m, h, d, w; several in a row add up |
 | bytes, bytes/s | B; KB, MB, GB, TB, PB, EB of 1000; KiB, MiB, GiB, TiB, PiB, EiB of 1024; in any case |
 
-A number alone is in the setting's own unit. Letters that mean different things to different people
-are refused: M is a million here and 2**20 there, and an upper-case M of time could be months.
+A number without a unit is in the setting's own unit. Ambiguous units are refused. For example, M
+could mean a million bytes, 2**20 bytes, or months.
 
 Invariant: `parse_quantity(quantity_text(value, unit), unit) == value`.
 """
@@ -36,7 +36,7 @@ _PART: Final = re.compile(rf"([0-9]{{1,{DIGITS_MAX}}}(?:\.[0-9]{{1,6}})?) ?([A-Z
 
 
 def parse_quantity(text: str, unit: str) -> int | None:
-    """The whole number of `unit` that the text stands for; None: it is none."""
+    """Return the text's value as a whole number of `unit`, or None if it is not one."""
     # int() alone would take "1_000", " 5" and digits of other scripts.
     if re.fullmatch(rf"-?[0-9]{{1,{DIGITS_MAX}}}", text):
         return int(text)
@@ -56,7 +56,7 @@ def parse_quantity(text: str, unit: str) -> int | None:
 
 
 def quantity_text(value: int, unit: str) -> str:
-    """Exactly the value, in the largest units that suit: "7d", "1h30m", "64 MiB"."""
+    """Format the value exactly, in the largest units that fit, such as "7d", "1h30m" or "64 MiB"."""
     if value <= 0 or unit not in {"ms", "bytes", "bytes/s"}:
         return str(value)
     if unit == "ms":

@@ -1,4 +1,8 @@
-"""Settings of a queue. All can be changed while it runs; it stores what differs from the defaults."""
+"""Declares the settings of a queue.
+
+All of them can change while the queue runs. A queue stores only those that differ from the
+defaults.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from streamlog.model.settings.setting import (
 from streamlog.model.settings.topic import HOUR_MS, SECOND_MS, UNLIMITED
 
 DURATION_MS_MAX: Final = 12 * HOUR_MS
-"""Of a lease, and of the delay before a retry."""
+"""The longest lease, and the longest delay before a retry."""
 PRIORITIES: Final = 10
 PRIORITY_HEADER: Final = "priority"
 RECEIVE_MESSAGES_MAX: Final = 1_000
@@ -30,7 +34,7 @@ SETTLE_RECEIPTS_MAX: Final = 2_000
 
 @dataclass(frozen=True, slots=True)
 class QueueConfig:
-    """The settings in force for a queue."""
+    """The effective settings of a queue."""
 
     lease_ms: int = setting(
         IntegerSetting(30 * SECOND_MS, 100, DURATION_MS_MAX),
@@ -122,13 +126,15 @@ class QueueConfig:
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> QueueConfig:
-        """Defaults, changed by text values by key. Raises StreamlogError(INVALID_CONFIG)."""
+        """Parse text values by key, with defaults for the rest. Raises
+        StreamlogError(INVALID_CONFIG).
+        """
         parsed = parse_settings(overrides, QUEUE_SETTINGS, "a queue")
         fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
         return cls(**fields)
 
     def overrides(self) -> dict[str, str]:
-        """Text of every setting that differs from its default, by key."""
+        """Return the text of every setting that differs from its default, by key."""
         return {
             key: each.format(value)
             for key, each in QUEUE_SETTINGS.items()
@@ -137,4 +143,4 @@ class QueueConfig:
 
 
 QUEUE_SETTINGS: Final = settings_of(QueueConfig)
-"""By key."""
+"""The settings of a queue, by key."""

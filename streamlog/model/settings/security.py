@@ -1,4 +1,4 @@
-"""How the settings of TLS and logins go together: what `auto` means, and what is refused."""
+"""Resolves the `auto` values of the TLS and login settings, and rejects unsafe combinations."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ _NEEDS: Final = {
         ("oidc.audience", "oidc.jwks.url", "oidc.ca.file", "oidc.roles.claim"), ("oidc.issuer",)
     ),
 }
-"""What must be set when a setting is: half of a set must not leave a node open by mistake."""
+"""The other settings that each setting requires. They keep an incomplete configuration from leaving
+a node unsecured by mistake.
+"""
 _PROTOCOL_NEEDS: Final = {
     **dict.fromkeys(CLEAR_TEXT, ()),
     **dict.fromkeys((GRPC_TLS, KAFKA_TLS), _LISTENER_FILES),
@@ -47,7 +49,7 @@ _PROTOCOL_NEEDS: Final = {
 
 
 class Settings(Protocol):
-    """A `NodeConfig`, also while it is being made."""
+    """The part of `NodeConfig` that this module reads, which is usable during its construction."""
 
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]: ...
@@ -56,7 +58,7 @@ class Settings(Protocol):
 
 
 def implied(config: Settings) -> dict[str, str]:
-    """By key: the files that certs.dir stands for, and what each `auto` comes to."""
+    """Return the files that certs.dir implies and the resolved value of each `auto`, by key."""
     values = {key: config[key] for key in CERTS_DIR_FILES}
     if directory := config["certs.dir"]:
         for key, name in CERTS_DIR_FILES.items():
@@ -77,7 +79,7 @@ def implied(config: Settings) -> dict[str, str]:
 
 
 def check_security(config: Settings) -> None:
-    """Raises StreamlogError(INVALID_CONFIG) for what lacks its other half, or is open to the world."""
+    """Raise INVALID_CONFIG if the security settings are incomplete or expose an unsecured node."""
     for key, needed in _NEEDS.items():
         if value := config[key]:
             _require(config, key, value, needed)
@@ -98,8 +100,11 @@ def check_security(config: Settings) -> None:
 
 
 def missing_to_be_closed(config: Settings) -> list[str]:
-    """The settings that the node lacks to let nobody in; empty: it is closed. Clear text on
-    loopback does not count: it stays on the machine, and its callers log in as all do."""
+    """Return the settings that the node still needs to be secured. The list is empty if it is.
+
+    Clear text on loopback is acceptable, because it stays on the machine and its callers must still
+    log in.
+    """
     missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
     for each in config.client_listeners:
         if each.protocol in CLEAR_TEXT and not is_loopback(host_of(each.bind)):
@@ -111,7 +116,7 @@ def missing_to_be_closed(config: Settings) -> list[str]:
 
 
 def is_protected_url(url: str) -> bool:
-    """Nobody on the way can change what it answers."""
+    """Return whether the URL is safe from tampering in transit: HTTPS, or HTTP on loopback."""
     try:
         parts = urlsplit(url)
         host = parts.hostname if parts.port != 0 else None

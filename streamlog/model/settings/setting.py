@@ -1,9 +1,9 @@
-"""One setting: what its values are, which are allowed, and what it means.
+"""Defines the types of settings, which parse, validate and format their values.
 
-The fields of `TopicConfig` and `NodeConfig` beside this module declare the settings; everything else
-(parsing of text, range checks, options, documentation) follows from them.
+The fields of `NodeConfig`, `TopicConfig` and `QueueConfig` declare the settings. The parsers, range
+checks, command-line options and documentation are all derived from those declarations.
 
-Invariant: a value that a `parse` or `check` returned is within the setting's range, and
+Invariant: a value that `parse` or `check` returns is within the setting's range, and
 `parse(format(value)) == value`.
 """
 
@@ -24,71 +24,73 @@ if TYPE_CHECKING:
     from _typeshed import DataclassInstance
 
 TEXT_CHARACTERS_MAX = 255
-"""Longest value of a text setting, and longest part of a value that an error repeats."""
+"""The longest value of a text setting. An error also quotes at most this much of a value."""
 PATH_CHARACTERS_MAX = 4_096
 
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0")
 UNLIMITED_WORDS = ("unlimited", "infinite")
-"""Stand for the value that means "no limit", where a setting has one; the first is shown."""
+"""The words that mean "no limit" for a setting that allows it. Output uses the first."""
 _EXAMPLES = {"ms": 86_400_000, "bytes": 10 << 30, "bytes/s": 64 << 20}
-"""By the units that people do not count in; where the default is no example."""
+"""An example value per unit, for error messages about settings whose default is not positive."""
 
 
 FORMER_KEYS: Mapping[str, str] = {"new.cluster": "bootstrap"}
-"""What settings were called before, by key: both are taken. `--bootstrap` of all other commands,
-and STREAMLOG_BOOTSTRAP, are addresses of nodes."""
+"""The former key of each renamed setting, which is still accepted. `bootstrap` was renamed because
+`--bootstrap` of all other commands, and STREAMLOG_BOOTSTRAP, give the addresses of nodes.
+"""
 
 
 _UNITS = {".ms": "ms", ".bytes": "bytes", ".bytes.per.second": "bytes/s", ".records": "records"}
-"""By the end of the key."""
+"""The unit of a setting, by the suffix of its key."""
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Setting(ABC, Generic[T]):
-    """What the parsers and the documentation need of a setting. `setting` and `settings_of` fill in
-    what is said of every kind of them."""
+    """The base class of the types of settings. `setting` and `settings_of` fill in its common
+    fields.
+    """
 
     default: T
     key: str = field(default="", kw_only=True)
-    """Lower case words joined by "." as operators write it."""
+    """The name that operators write, in lower-case words joined by dots."""
     documentation: str = field(default="", kw_only=True)
-    """What it means; one or two sentences."""
+    """The description for the manual and for `--help`, in complete sentences."""
     live: bool = field(default=False, kw_only=True)
-    """A change takes effect while the node runs."""
+    """Whether a change takes effect without a restart."""
 
     @property
     def unit(self) -> str:
-        """Unit of a number, or empty."""
+        """The unit of a numeric setting, or an empty string."""
         return next((unit for end, unit in _UNITS.items() if self.key.endswith(end)), "")
 
     @property
     @abstractmethod
     def allowed(self) -> str:
-        """The allowed values, for people."""
+        """A description of the allowed values, for help and error messages."""
 
     @abstractmethod
     def check(self, value: object) -> T:
-        """The value itself when it is allowed. Raises StreamlogError(INVALID_CONFIG)."""
+        """Return the value if it is allowed. Raises StreamlogError(INVALID_CONFIG)."""
 
     def parse(self, text: str) -> T:
-        """The value that the text stands for. Raises StreamlogError(INVALID_CONFIG)."""
+        """Parse and validate the text. Raises StreamlogError(INVALID_CONFIG)."""
         return self.check(text)
 
     def format(self, value: object) -> str:
-        """The text that `parse` reads back."""
+        """Return the value as text that `parse` accepts."""
         return str(self.check(value))
 
 
 def setting(kind: Setting[T], documentation: str, *, live: bool = False) -> T:
-    """A field of a frozen dataclass that holds a setting; its name makes the key."""
+    """Declare a dataclass field as a setting. The key is derived from the field's name."""
     described = replace(kind, documentation=documentation, live=live)
     return field(default=kind.default, metadata={"setting": described})
 
 
 def settings_of(config: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
-    """What the fields of the dataclass declare, by key."""
+    """Return the settings that the dataclass declares, by key."""
     keys = {each: current_key(each.name.replace("_", ".")) for each in fields(config)}
     return MappingProxyType(
         {key: replace(each.metadata["setting"], key=key) for each, key in keys.items()}
@@ -96,7 +98,7 @@ def settings_of(config: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
 
 
 def refusal(key: str, value: object, allowed: str) -> StreamlogError:
-    """The error for a value outside the range; names key, value and range."""
+    """Return the error for a value that is not allowed. It names the key, the value and the range."""
     shown = str(value)
     if len(shown) > TEXT_CHARACTERS_MAX:
         shown = redacted_start(shown, TEXT_CHARACTERS_MAX) + "…"
@@ -109,13 +111,15 @@ def refusal(key: str, value: object, allowed: str) -> StreamlogError:
 
 @dataclass(frozen=True, slots=True)
 class IntegerSetting(Setting[int]):
-    """A whole number within [minimum, maximum], or a special value. Times and sizes may be written
-    with units; `quantity` has them."""
+    """A setting that holds a whole number from `minimum` to `maximum`, or the value `unlimited`.
+
+    Times and sizes may be written with the units that the module `quantity` defines.
+    """
 
     minimum: int
     maximum: int
     unlimited: int | None = None
-    """The value that means "no limit", in the range or beside it."""
+    """The value that means "no limit", if there is one. It may lie outside the range."""
 
     @property
     def allowed(self) -> str:
@@ -131,7 +135,7 @@ class IntegerSetting(Setting[int]):
 
     @property
     def _shown(self) -> str:
-        """What is allowed, with an example in units."""
+        """The allowed values, followed by an example with units."""
         if self.unit not in _EXAMPLES:
             return self.allowed
         usual = self.default if self.default > 0 else _EXAMPLES[self.unit]
@@ -160,7 +164,7 @@ class IntegerSetting(Setting[int]):
 
 @dataclass(frozen=True, slots=True)
 class BooleanSetting(Setting[bool]):
-    """True or false."""
+    """A setting that is true or false."""
 
     @property
     def allowed(self) -> str:
@@ -185,7 +189,7 @@ class BooleanSetting(Setting[bool]):
 
 @dataclass(frozen=True, slots=True)
 class ChoiceSetting(Setting[str]):
-    """One of a few words."""
+    """A setting that holds one of a fixed list of words."""
 
     choices: tuple[str, ...]
 
@@ -201,7 +205,7 @@ class ChoiceSetting(Setting[str]):
 
 @dataclass(frozen=True, slots=True)
 class TextSetting(Setting[str]):
-    """Printable text of bounded length."""
+    """A setting that holds printable text of limited length."""
 
     @property
     def allowed(self) -> str:
@@ -219,7 +223,7 @@ class TextSetting(Setting[str]):
 
 @dataclass(frozen=True, slots=True)
 class PathSetting(Setting[str]):
-    """Where a file or directory is; empty: there is none."""
+    """A setting that holds the path of a file or directory, or is empty."""
 
     @property
     def allowed(self) -> str:
@@ -229,13 +233,13 @@ class PathSetting(Setting[str]):
         if not isinstance(value, str):
             raise refusal(self.key, value, self.allowed)
         if len(value) > PATH_CHARACTERS_MAX or not value.isprintable() or "-----BEGIN" in value:
-            # Not repeated: it may be the secret itself.
+            # Do not quote the value, because it may be the secret itself.
             raise refusal(self.key, "…", "the path of a file, not its content")
         return value
 
 
 def unknown_key(key: str, known: Iterable[str], of_what: str) -> StreamlogError:
-    """The error for a key that no setting has; names those that look like it."""
+    """Return the error for an unknown key. It suggests similar keys."""
     keys = sorted(known)
     near = get_close_matches(key, keys, n=3, cutoff=0.5)
     if near:
@@ -253,7 +257,7 @@ def unknown_key(key: str, known: Iterable[str], of_what: str) -> StreamlogError:
 def parse_settings(
     values: Mapping[str, str], settings: Mapping[str, Setting[Any]], of_what: str
 ) -> dict[str, object]:
-    """Values by key, parsed. Raises StreamlogError(INVALID_CONFIG) for the first bad one."""
+    """Parse text values by key. Raises StreamlogError(INVALID_CONFIG) for the first invalid one."""
     parsed: dict[str, object] = {}
     for key in sorted(values):
         setting = settings.get(current_key(key))
@@ -264,8 +268,9 @@ def parse_settings(
 
 
 def readable(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
-    """A setting's text as people read it: with units. What this version does not know or allow
-    stays as it is."""
+    """Return a setting's text with units, for display. Unknown keys and invalid values are
+    unchanged.
+    """
     setting = settings.get(key)
     if not isinstance(setting, IntegerSetting):
         return text
@@ -277,11 +282,13 @@ def readable(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
 
 
 def current_key(key: str) -> str:
-    """The key itself, or the one that a setting has now which had this one."""
+    """Return the current key of a renamed setting, or the key itself."""
     return next((now for now, before in FORMER_KEYS.items() if key == before), key)
 
 
 def field_of(key: str) -> str:
-    """Name of the dataclass field that holds a setting: "retention.ms" is `retention_ms`. A setting
-    whose key changed keeps its field, which programs name."""
+    """Return the name of a setting's dataclass field, such as `retention_ms` for "retention.ms".
+
+    A renamed setting keeps its original field, because programs refer to it.
+    """
     return FORMER_KEYS.get(key, key).replace(".", "_").replace("-", "_")

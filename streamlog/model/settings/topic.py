@@ -1,4 +1,4 @@
-"""Settings of a topic. A topic stores only what differs from the defaults."""
+"""Declares the settings of a topic. A topic stores only those that differ from the defaults."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ DAY_MS = 24 * HOUR_MS
 YEAR_MS = 365 * DAY_MS
 UNLIMITED = -1
 BATCH_BYTES_MAX = 16 * MIB
-"""Largest value of max.batch.bytes."""
+"""The largest allowed value of max.batch.bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class TopicConfig:
-    """The settings in force for a topic."""
+    """The effective settings of a topic."""
 
     retention_ms: int = setting(
         IntegerSetting(7 * DAY_MS, 1, 100 * YEAR_MS, unlimited=UNLIMITED),
@@ -97,22 +97,24 @@ class TopicConfig:
     )
 
     def __post_init__(self) -> None:
-        """Raises StreamlogError(INVALID_CONFIG) for a value outside its range."""
+        """Raise StreamlogError(INVALID_CONFIG) if a value is out of range."""
         for key, each in TOPIC_SETTINGS.items():
             each.check(getattr(self, field_of(key)))
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> TopicConfig:
-        """Defaults, changed by text values by key. Raises StreamlogError(INVALID_CONFIG)."""
+        """Parse text values by key, with defaults for the rest. Raises
+        StreamlogError(INVALID_CONFIG).
+        """
         parsed = parse_settings(overrides, TOPIC_SETTINGS, "a topic")
         fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
         return cls(**fields)
 
     @classmethod
     def from_stored(cls, overrides: Mapping[str, str]) -> TopicConfig:
-        """As from_overrides, for what was accepted once, maybe by another version: never raises.
+        """Parse stored overrides, which another release may have accepted. This never raises.
 
-        What this version does not know or no longer allows counts as not given.
+        Keys and values that this release does not accept are ignored.
         """
         taken: dict[str, str] = {}
         for key, text in overrides.items():
@@ -127,7 +129,7 @@ class TopicConfig:
         return cls.from_overrides(taken)
 
     def overrides(self) -> dict[str, str]:
-        """Text of every setting that differs from its default, by key."""
+        """Return the text of every setting that differs from its default, by key."""
         return {
             key: each.format(value)
             for key, each in TOPIC_SETTINGS.items()
@@ -135,9 +137,9 @@ class TopicConfig:
         }
 
     def value_text(self, key: str) -> str:
-        """Text of the value in force for a known key."""
+        """Return the effective value of a known key as text."""
         return TOPIC_SETTINGS[key].format(getattr(self, field_of(key)))
 
 
 TOPIC_SETTINGS: Final = settings_of(TopicConfig)
-"""By key."""
+"""The settings of a topic, by key."""

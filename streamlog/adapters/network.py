@@ -80,8 +80,8 @@ class NodeNetwork:
         """The port for nodes, while one of them says that it can not reach it."""
         if self._missed is None:
             return None
-        port, told_s = self._missed
-        lately = asyncio.get_running_loop().time() - told_s < MISSED_MS / 1_000
+        port, reported_s = self._missed
+        lately = asyncio.get_running_loop().time() - reported_s < MISSED_MS / 1_000
         return port if lately else None
 
     async def listen(
@@ -123,7 +123,7 @@ class NodeNetwork:
         bound: asyncio.Future[pb.PeerEndpointResponse]
         bound = asyncio.get_running_loop().create_future()
         # That for clients first: what the system chooses for the other must not be its port.
-        endpoint_service = Service(SERVICE, {ENDPOINT: partial(self._tell, bound)}, {})
+        endpoint_service = Service(SERVICE, {ENDPOINT: partial(self._answer_endpoint, bound)}, {})
         public = await self._listen_to_clients(address, [*services, endpoint_service], CLIENTS)
         nodes = NodeListener(
             _streams(services),
@@ -153,7 +153,7 @@ class NodeNetwork:
     def connect(self, address: str, node_id: int | None = None) -> PeerChannel:
         return PeerChannel(address, self._message_bytes_max, self._endpoints, self.trust, node_id)
 
-    async def _tell(
+    async def _answer_endpoint(
         self, bound: asyncio.Future[pb.PeerEndpointResponse], _: Call, request: bytes
     ) -> bytes:
         """Answer `PeerEndpoint`, once there is one."""
@@ -166,8 +166,8 @@ class NodeNetwork:
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
         endpoint = bound.result()
         # Anybody may say so, and it makes the node unready: only an open node believes it.
-        is_open = not endpoint.tls and self._config.authentication == "off"
-        if is_open and asked.unreachable_port == endpoint.port:
+        is_unsecured = not endpoint.tls and self._config.authentication == "off"
+        if is_unsecured and asked.unreachable_port == endpoint.port:
             self._missed = endpoint.port, asyncio.get_running_loop().time()
         return endpoint.SerializeToString()
 

@@ -49,18 +49,18 @@ class HttpsCertificate:
         except StreamlogError as error:
             if error.message != self._refusal:
                 self._refusal = error.message
-                _tell(f"{error.message}. The last good certificate stays in use.")
+                _print_note(f"{error.message}. The last good certificate stays in use.")
             return
         self._refusal = ""
         if pair != self._pair:
             self._pair, self._current = pair, context
-            _tell(f"reloaded the certificate {self._files[0]}")
+            _print_note(f"reloaded the certificate {self._files[0]}")
 
     def _switch(self, connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
         """OpenSSL calls this in every handshake, also if the client names no server."""
         connection.context = self._current
 
 
-def _tell(text: str) -> None:
+def _print_note(text: str) -> None:
     with suppress(OSError):  # The terminal may be gone, which is one cause of a SIGHUP.
         typer.echo(f"note: {text}", err=True)

@@ -45,7 +45,7 @@ class AuditFile:
         self._path = path
         self._file = _open(path)
         self._waiting: queue.Queue[Mapping[str, object]] = queue.Queue(EVENTS_WAITING_MAX)
-        self._not_queued = self._not_written = self._told_in_file = 0
+        self._not_queued = self._not_written = self._reported_in_file = 0
         self._warned_s = -math.inf
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
@@ -63,7 +63,7 @@ class AuditFile:
         """Write what waits; blocks for at most STOP_TIMEOUT_S."""
         self._closing.set()
         self._thread.join(STOP_TIMEOUT_S)
-        if self._thread.is_alive() or self._dropped > self._told_in_file:
+        if self._thread.is_alive() or self._dropped > self._reported_in_file:
             self._not_queued += self._waiting.qsize()
             self._warned_s = -math.inf
             self._warn("the node stops, and the file takes no lines")
@@ -89,13 +89,13 @@ class AuditFile:
     def _flush(self) -> None:
         events = [self._waiting.get() for _ in range(self._waiting.qsize())]
         lines = list(map(_line, events))
-        if untold := self._dropped - self._told_in_file:
+        if unreported := self._dropped - self._reported_in_file:
             now = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-            lines.append(_line({"time": now, "event": "events_dropped", "count": untold}))
+            lines.append(_line({"time": now, "event": "events_dropped", "count": unreported}))
         try:
             if lines:
                 self._append(b"".join(lines))
-            self._told_in_file += untold
+            self._reported_in_file += unreported
         except OSError as error:
             self._not_written += len(events)
             self._warn(str(error))

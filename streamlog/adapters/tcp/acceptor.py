@@ -105,7 +105,7 @@ class Acceptor(ABC):
             task = self._loop.create_task(self._shake_hands(accepted, host))
             self._tasks.add(task)
             self._handshakes[task] = host
-            task.add_done_callback(partial(self._over, accepted))
+            task.add_done_callback(partial(self._handshake_ended, accepted))
 
     def _make_room(self, host: str) -> None:
         counts = Counter(self._handshakes.values())
@@ -118,7 +118,7 @@ class Acceptor(ABC):
         oldest.cancel()
         self.refused(host, "too many handshakes are under way")
 
-    def _over(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
+    def _handshake_ended(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         self._handshakes.pop(task, None)
         accepted.close()

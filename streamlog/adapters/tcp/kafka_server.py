@@ -92,7 +92,7 @@ class KafkaListener(Acceptor):
                 return
             context = self._tls().mutual if protocol == KAFKA_MTLS else self._tls().context
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        peer = f"{_as_grpc_has_it(host)}:{accepted.getpeername()[1]}"
+        peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
         stream = _Stream()  # With TLS, uvloop returns a protocol of its own.
         transport, _ = await self._loop.connect_accepted_socket(
             lambda: stream, socket.socket(fileno=accepted.detach()), ssl=context
@@ -229,7 +229,7 @@ def _certified(transport: asyncio.Transport) -> Principal:
     return Principal(PrincipalKind.USER, names[0]) if names else ANONYMOUS
 
 
-def _as_grpc_has_it(host: str) -> str:
+def _grpc_peer_name(host: str) -> str:
     """An address has one limit of logins, and one name in the audit log, for both protocols."""
     host = host.removeprefix("::ffff:")
     return f"ipv6:%5B{host}%5D" if ":" in host else f"ipv4:{host}"

@@ -100,7 +100,7 @@ class Certificates:
         self.peer = _load_own_peer_tls(config) if config.peer_tls != "off" else None
         self.listener = load_listener_tls(config) if config.tls_cert_file else None
         self._asked = asyncio.Event()
-        self._told: dict[tuple[str, str], tuple[str, float]] = {}
+        self._last_logged: dict[tuple[str, str], tuple[str, float]] = {}
         """By event and setting: what the log last said, and when."""
 
     def for_listeners(self) -> ListenerTls:
@@ -121,7 +121,7 @@ class Certificates:
 
     def reload_soon(self) -> None:
         """End the pause of `keep_current`."""
-        self._told.clear()
+        self._last_logged.clear()
         self._asked.set()
 
     async def keep_current(self, looked: Callable[[], None]) -> None:
@@ -157,21 +157,21 @@ class Certificates:
             found = await asyncio.to_thread(load, self._config)
         except StreamlogError as error:
             found = held
-            if self._is_news("refused", key, error.message):
+            if self._should_log("refused", key, error.message):
                 _LOG.error("certificate_reload_failed", extra={"reason": error.message})
         expires = _moment(found.expires_at_ms)
         if found != held:
             held = found
             _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expires})
-        if held.is_due and self._is_news("expiring", key, expires):
+        if held.is_due and self._should_log("expiring", key, expires):
             _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expires})
         return held
 
-    def _is_news(self, event: str, key: str, text: str) -> bool:
-        before, told_s = self._told.get((event, key), ("", 0.0))
-        if text == before and time.monotonic() - told_s < REMINDER_S:
+    def _should_log(self, event: str, key: str, text: str) -> bool:
+        before, logged_s = self._last_logged.get((event, key), ("", 0.0))
+        if text == before and time.monotonic() - logged_s < REMINDER_S:
             return False
-        self._told[event, key] = text, time.monotonic()
+        self._last_logged[event, key] = text, time.monotonic()
         return True
 
 

@@ -1,4 +1,4 @@
-"""The real clock."""
+"""Reads the operating system's clocks."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import time
 
 
 class RealClock:
-    """`replication.ports.MachineClock` from the operating system.
+    """Implements `replication.ports.MachineClock` with the operating system's clocks.
 
-    The monotonic time is the loop's: asyncio and uvloop both count CLOCK_MONOTONIC, uvloop
-    rounds it to the millisecond in which the loop last woke.
+    The monotonic time matches the event loop's, because asyncio and uvloop both use
+    CLOCK_MONOTONIC. uvloop rounds its own reading to the millisecond in which the loop last woke.
     """
 
     def monotonic_ms(self) -> float:

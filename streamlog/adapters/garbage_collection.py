@@ -1,12 +1,13 @@
 """Keeps the pauses of Python's garbage collector short, however many replicas a node has.
 
-A full collection visits every object, and 10,000 replicas are a million: most of a second, in which
-other nodes take this one for dead. So what survives a full collection is frozen (`gc.freeze`) when
-there is much of it, and later ones visit only what is newer.
+A full collection visits every object. With 10,000 replicas there are a million objects, and the
+pause is most of a second, which is long enough for other nodes to consider this one dead. So when
+many objects survive a full collection, they are frozen (`gc.freeze`), and later collections visit
+only newer objects.
 
-Frozen objects are freed as ever when their last reference goes; only cycles among them stay, as
-those of a deleted topic do. They are collected when the heap has doubled since all of it was last
-visited: so the garbage is bounded, and a heap that does not grow has no long pause.
+A frozen object is still freed when its last reference goes. Only cycles among frozen objects
+remain, such as those of a deleted topic. They are collected once the heap has doubled since the
+last complete visit. That bounds the garbage, and a heap that does not grow has no long pauses.
 """
 
 from __future__ import annotations
@@ -16,16 +17,17 @@ import sys
 from typing import Final
 
 YOUNG_OBJECTS: Final = 5_000
-"""New objects between two young collections. Python's 700 are fewer than one message between nodes
-makes, and all of these are still in use then."""
+"""The number of new objects between young collections. Python's default of 700 is fewer than one
+message between nodes creates, so a collection would find them all still in use.
+"""
 UNFROZEN_OBJECTS_MAX: Final = 50_000
-"""Some 30 ms of a collection."""
+"""The number of old objects above which they are frozen. Visiting this many takes about 30 ms."""
 GROWTH_MAX: Final = 2
 _OLDEST: Final = 2
 
 
 def shorten_pauses() -> None:
-    """From now on; called once in a process."""
+    """Install the collection policy. Call this once per process."""
     visited_blocks = 0
     visits_all = False
 

@@ -1,14 +1,14 @@
-"""The real network: ports for clients, who speak gRPC, and one for the other nodes.
+"""Implements the network port with TCP listeners for clients and for other nodes.
 
-| port | who calls | what it answers |
+| setting | who connects | what it serves |
 |---|---|---|
-| `bind` | clients | every service that is not for nodes only; `PeerEndpoint`: where the other port is |
-| `listeners` | clients | the same without `PeerEndpoint`; or Kafka's protocol |
-| `peer.port` | nodes | every service, by the protocol of docs/internals/peer-streams.md |
+| `bind` | clients | gRPC: all client services, and `PeerEndpoint`, which reports the peer port |
+| `listeners` | clients | the same without `PeerEndpoint`, or Kafka's protocol |
+| `peer.port` | nodes | every service, with the protocol of docs/internals/peer-streams.md |
 
-Bytes go in and come out, no serializer and no copy of a payload in between.
-`docs/adr/0010-direct-streams-between-nodes.md` has the measurements that made the second protocol
-worth its code.
+Messages pass through as bytes, without serialization or a copy of the payload.
+`docs/adr/0010-direct-streams-between-nodes.md` has the measurements that justify a separate
+protocol between nodes.
 """
 
 from __future__ import annotations
@@ -45,11 +45,12 @@ from streamlog.model.settings.node import NodeConfig
 
 PORT_SETTING: Final = "peer.port"
 MISSED_MS: Final = 30_000
-"""A node that can not reach another one's port says so again long before."""
+"""How long a report of an unreachable peer port counts. A node repeats such a report much sooner.
+"""
 
 
 class NodeNetwork:
-    """`replication.ports.Network`."""
+    """Implements `replication.ports.Network` with real sockets."""
 
     def __init__(
         self,
@@ -58,12 +59,17 @@ class NodeNetwork:
         message_bytes_max: int = MESSAGE_BYTES_MAX,
         connections_max: int = CONNECTIONS_MAX,
     ) -> None:
-        """Nothing is bound or connected yet. Reads the certificates: raises StreamlogError(INVALID_CONFIG).
+        """Read the certificates, without binding or connecting yet.
 
         Args:
-            config: For peer.port, TLS and the limits before login; None: the defaults.
-            message_bytes_max: Largest message either way, 1 byte to 1 GiB.
-            connections_max: Of clients at a time, at each listener; a further one is closed at once.
+            config: The settings for peer.port, TLS and the limits before a login. None means the
+                defaults.
+            message_bytes_max: The largest message in either direction, from 1 byte to 1 GiB.
+            connections_max: The most client connections per listener. Further ones are closed
+                immediately.
+
+        Raises:
+            StreamlogError: INVALID_CONFIG, if a certificate cannot be used.
         """
         self._message_bytes_max = message_bytes_max
         self._config = config = config or NodeConfig()
@@ -73,11 +79,13 @@ class NodeNetwork:
         self._endpoints = Endpoints(self.certificates, tls_first=config.bind_protocol != GRPC)
         self._kafka_addresses: dict[str, str] = {}
         self._missed: tuple[int, float] | None = None
-        """The port that another node could not reach, and when it said so, by the loop's clock."""
+        """The port that another node could not reach, and the loop's time when it reported that."""
 
     @property
     def unreachable_port(self) -> int | None:
-        """The port for nodes, while one of them says that it can not reach it."""
+        """The peer port if another node has recently reported that it cannot reach it, or else
+        None.
+        """
         if self._missed is None:
             return None
         port, reported_s = self._missed
@@ -87,7 +95,7 @@ class NodeNetwork:
     async def listen(
         self, address: str, services: Sequence[Service], name: str = CLIENTS
     ) -> GrpcListener | NodeAndClientListener | KafkaListener:
-        """As the port says; an OSError about the port for nodes names it and its setting."""
+        """Start the listener with this name. An OSError about the peer port names `peer.port`."""
         if name == CLIENTS:
             return await self._listen_to_all(address, services)
         for each in self._config.listeners:
@@ -122,7 +130,7 @@ class NodeNetwork:
     ) -> NodeAndClientListener:
         bound: asyncio.Future[pb.PeerEndpointResponse]
         bound = asyncio.get_running_loop().create_future()
-        # That for clients first: what the system chooses for the other must not be its port.
+        # Bind the client port first, so that the system cannot choose it as the peer port.
         endpoint_service = Service(SERVICE, {ENDPOINT: partial(self._answer_endpoint, bound)}, {})
         public = await self._listen_to_clients(address, [*services, endpoint_service], CLIENTS)
         nodes = NodeListener(
@@ -156,7 +164,7 @@ class NodeNetwork:
     async def _answer_endpoint(
         self, bound: asyncio.Future[pb.PeerEndpointResponse], _: Call, request: bytes
     ) -> bytes:
-        """Answer `PeerEndpoint`, once there is one."""
+        """Answer `PeerEndpoint` once the peer port is bound."""
         try:
             asked = pb.PeerEndpointRequest.FromString(request)
         except DecodeError as error:
@@ -165,7 +173,7 @@ class NodeNetwork:
         if bound.cancelled():
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
         endpoint = bound.result()
-        # Anybody may say so, and it makes the node unready: only an open node believes it.
+        # Anybody can send this report, and it makes the node unready, so a secured node ignores it.
         is_unsecured = not endpoint.tls and self._config.authentication == "off"
         if is_unsecured and asked.unreachable_port == endpoint.port:
             self._missed = endpoint.port, asyncio.get_running_loop().time()
@@ -173,14 +181,14 @@ class NodeNetwork:
 
 
 class NodeAndClientListener:
-    """`replication.ports.Listener`."""
+    """Combines the listeners of `bind` and `peer.port` into one `replication.ports.Listener`."""
 
     def __init__(
         self, public: GrpcListener, nodes: NodeListener, bound: pb.PeerEndpointResponse
     ) -> None:
         self._public, self._nodes = public, nodes
         self.bound = bound
-        """Where other nodes are told to call."""
+        """The peer endpoint that other nodes are given."""
 
     @property
     def address(self) -> str:
@@ -191,7 +199,7 @@ class NodeAndClientListener:
 
 
 def _streams(services: Sequence[Service]) -> dict[str, StreamHandler]:
-    """By "/package.Service/Method"; a unary call is a stream of one message each way."""
+    """Return the handlers by "/package.Service/Method", with unary methods wrapped as streams."""
     found: dict[str, StreamHandler] = {}
     for service in services:
         for name, unary in service.unary.items():

@@ -1,4 +1,4 @@
-"""What a node needs of its process: the loop, the interpreter's knobs, descriptors, signals."""
+"""Sets up a node's process: the event loop, interpreter tuning, descriptor limits and signals."""
 
 from __future__ import annotations
 
@@ -18,27 +18,31 @@ from streamlog.adapters.garbage_collection import shorten_pauses
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX
 
 SWITCH_INTERVAL_SECONDS = 0.0001
-"""How long a thread that came back from the disk waits for a busy loop to let it have the
-interpreter. With the default of 5 ms, flushes under load took seconds instead of 0.9 ms."""
+"""How long a disk thread waits for the GIL while the event loop is busy. With Python's default of 5
+ms, flushes under load took seconds instead of 0.9 ms.
+"""
 
 HEAP_BLOCK_BYTES = 16 << 20
-"""Once a block of this size was freed, glibc takes smaller ones from its heap, and keeps up to twice
-as much free there (mallopt(3)). Else each large answer is built in fresh pages: twice the CPU."""
+"""The size of a block that is allocated and freed at startup. glibc then serves smaller blocks from
+its heap, and keeps up to twice this much free there (mallopt(3)). Otherwise each large response is
+built in fresh pages, which doubles its CPU cost.
+"""
 
 CONNECTIONS_MIN = 128
-"""Connections that a node must be able to have."""
+"""The fewest connections that a node must have descriptors for."""
 OTHER_DESCRIPTORS_MIN = 128
 OTHER_DESCRIPTORS_SHARE = 16
-"""Of what segment files leave, this part, or the number above if it is more, is for the journal,
-streams between nodes, and whatever else is neither a segment file nor a connection."""
+"""One in this many of the descriptors that segment files leave, and at least OTHER_DESCRIPTORS_MIN,
+is reserved for the journal, streams between nodes and other uses.
+"""
 OUT_OF_DESCRIPTORS = frozenset({errno.EMFILE, errno.ENFILE})
-"""The process, or the machine, has as many open files as it may: that passes."""
+"""The errors that mean that the process or the machine is temporarily out of descriptors."""
 
 Result = TypeVar("Result")
 
 
 class TooFewDescriptors(Exception):
-    """The limit on open files is below what the settings ask for."""
+    """The limit on open files is too low for the settings."""
 
     def __init__(self, needed: int, limit: int, settings: str) -> None:
         self.needed, self.limit = needed, limit
@@ -49,7 +53,7 @@ class TooFewDescriptors(Exception):
 
 
 def run(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
-    """Run a coroutine to its end on the fastest loop there is."""
+    """Tune the interpreter, and run the coroutine on uvloop if it is installed, or else on asyncio."""
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     shorten_pauses()
     bytes(HEAP_BLOCK_BYTES)
@@ -66,15 +70,15 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
 
 
 def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
-    """Raise the soft limit as far as it may go, and share it: files first. Returns how many
-    connections there may be.
+    """Raise the soft limit on open files as far as possible, and return the limit on connections.
 
     Args:
-        open_files: segment files that may be open at a time.
-        open_connections: as many as are wanted; 0: what the others leave.
+        open_files: The number of segment files that may be open at once.
+        open_connections: The number of connections wanted, or 0 for as many as the files leave room
+            for.
 
     Raises:
-        TooFewDescriptors: the hard limit does not allow so many.
+        TooFewDescriptors: The hard limit is too low.
     """
     needed = open_files + OTHER_DESCRIPTORS_MIN + (open_connections or CONNECTIONS_MIN)
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -84,7 +88,7 @@ def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
     if soft not in {hard, resource.RLIM_INFINITY}:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError):  # some systems have a hard limit that nobody may use up
+        except (OSError, ValueError):  # Some systems refuse a soft limit as high as the hard one.
             if soft < needed:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
     allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -95,10 +99,10 @@ def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
 
 
 def open_connections(ports: Iterable[int]) -> int:
-    """Connections to these ports of this process. Raises OSError when that can not be known.
+    """Count this process's connections on these local ports. Raises OSError if that is impossible.
 
-    gRPC accepts them itself and does not tell how many there are; Linux does. Blocks, for some 20 us
-    for each open descriptor, most of which others may use.
+    gRPC does not report its connections, so they are counted in /proc. This blocks for about 20
+    microseconds per open descriptor, and other threads can run for most of that time.
     """
     count, places = 0, {(port,) for port in ports}
     for descriptor in Path("/proc/self/fd").iterdir():
@@ -113,12 +117,12 @@ def open_connections(ports: Iterable[int]) -> int:
         except OSError:
             pass  # not a socket
         finally:
-            seen.detach()  # it is somebody else's
+            seen.detach()  # The descriptor belongs to other code.
     return count
 
 
 def stop_signal() -> asyncio.Event:
-    """An event of the running loop that SIGINT and SIGTERM set."""
+    """Return an event of the running loop that SIGINT and SIGTERM set."""
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         _on_signal(number, stop.set)
@@ -126,23 +130,25 @@ def stop_signal() -> asyncio.Event:
 
 
 def on_reload_signal(callback: Callable[[], None]) -> None:
-    """Call it in the running loop at each SIGHUP."""
+    """Run the callback on the running loop at each SIGHUP."""
     _on_signal(signal.SIGHUP, callback)
 
 
 def _on_signal(number: signal.Signals, callback: Callable[[], None]) -> None:
-    """Also for one that came before and waits: see `streamlog.cli.entry`."""
+    """Handle a signal, including one that is already pending because `streamlog.cli.entry` blocked
+    it.
+    """
     asyncio.get_running_loop().add_signal_handler(number, callback)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
 
 
 def supervisor_listens() -> bool:
-    """Somebody, systemd for instance, wants to know when the node is ready."""
+    """Return whether a supervisor, such as systemd, expects to be notified when the node is ready."""
     return "NOTIFY_SOCKET" in os.environ
 
 
 def tell_supervisor(state: str) -> None:
-    """By the protocol of sd_notify(3): "READY=1", "STOPPING=1"."""
+    """Send a state such as "READY=1" or "STOPPING=1" to the supervisor, as sd_notify(3) does."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address:
         with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as to:
@@ -151,7 +157,7 @@ def tell_supervisor(state: str) -> None:
 
 
 def stop_with_input(stop: asyncio.Event) -> None:
-    """Set the event when standard input ends: when the process that holds its other end does."""
+    """Set the event when standard input closes, which happens when the process that feeds it exits."""
     loop = asyncio.get_running_loop()
     descriptor = sys.stdin.fileno()
 

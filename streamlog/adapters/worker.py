@@ -1,4 +1,4 @@
-"""Long computations on threads; those of compression and hashing release the interpreter's lock."""
+"""Runs long computations on threads, off the event loop. Compression and hashing release the GIL."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ THREADS: Final = 2
 
 
 class ThreadWorker(Worker):
-    """Its threads begin with the first work. Callers bound how much waits."""
+    """Implements `Worker` with threads that start on first use. Callers must limit the queued work."""
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, "streamlog-worker")

@@ -1,1 +1,1 @@
-"""The real disk: files, their system calls, and the threads that make them."""
+"""Implements the disk port with real files, and runs the blocking system calls on threads."""

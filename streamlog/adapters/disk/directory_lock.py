@@ -1,8 +1,8 @@
-"""One process a data directory.
+"""Ensures that only one process uses a data directory at a time.
 
-The lock is on the directory itself, which nobody deletes under a running node by accident, and on the
-file `lock` in it, which says who has it and is what nodes of older versions look at. Both are flocks:
-the kernel gives them back however the process ends.
+The process takes two flocks, which the kernel releases however the process ends. One is on the
+directory itself, which is unlikely to be deleted by accident. The other is on the file `lock`,
+which holds the owner's process id and is the only lock that older releases check.
 """
 
 from __future__ import annotations
@@ -17,13 +17,14 @@ LOCK_FILE = "lock"
 
 
 class DirectoryLock:
-    """Held until `release`.
+    """A lock on a data directory, held from construction until `release`.
 
-    Raises BlockingIOError when another process has it; OSError when there is no such directory.
+    The constructor raises BlockingIOError if another process holds the lock, and OSError if the
+    directory does not exist.
     """
 
     def __init__(self, root: Path, *, shared: bool = False) -> None:
-        """`shared`: with others that only read, of a directory that may have no lock file."""
+        """Take the lock. A `shared` lock admits other readers, and does not need a lock file."""
         self._root = root
         self._descriptors: list[int] = []
         how = (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB
@@ -34,7 +35,7 @@ class DirectoryLock:
             except BlockingIOError:
                 raise
             except OSError:
-                pass  # a file system, like NFS, that locks files only
+                pass  # Some file systems, such as NFS, can lock only files.
             if not shared:
                 self._lock_file()
             else:
@@ -48,8 +49,12 @@ class DirectoryLock:
             raise
 
     def renew(self) -> None:
-        """Make a lock file again that was deleted. Raises BlockingIOError when another process was faster,
-        FileNotFoundError when the directory is not the one at its path any more."""
+        """Recreate the lock file if it was deleted.
+
+        Raises:
+            BlockingIOError: Another process has locked a new lock file first.
+            FileNotFoundError: The directory was removed or replaced.
+        """
         directory, file = self._descriptors
         if not os.path.samestat(self._root.stat(), os.fstat(directory)):
             raise FileNotFoundError(errno.ENOENT, "another one is in its place", str(self._root))
@@ -76,7 +81,6 @@ class DirectoryLock:
         return descriptor
 
     def release(self) -> None:
-        """Others may have it."""
         descriptors, self._descriptors = self._descriptors, []
         for descriptor in descriptors:
             os.close(descriptor)
@@ -89,7 +93,7 @@ def _taken(root: Path) -> BlockingIOError:
 
 
 def _holder(root: Path) -> str:
-    """As the lock file says it; empty when it is gone."""
+    """Name the process in the lock file, or return "" if the file is missing or unreadable."""
     try:
         return f"process {int((root / LOCK_FILE).read_text()[:20])}"
     except (OSError, ValueError):

@@ -1,9 +1,8 @@
-"""The real disk: files under one root directory, blocking calls on threads of their own kind
-(`io_threads`).
+"""Implements the disk port for the files under one root directory.
 
-A path is relative to the root, uses "/", and can not leave the root.
-
-Too many open files are no failure of the disk: what needs a descriptor waits until there is one.
+Paths are relative to the root, use "/", and cannot leave the root. Blocking calls run on the
+threads of `io_threads`. Running out of file descriptors does not count as a disk failure: the
+operation waits until a descriptor is free.
 """
 
 from __future__ import annotations
@@ -25,24 +24,24 @@ from streamlog.adapters.process import OUT_OF_DESCRIPTORS
 JOIN_TIMEOUT_SECONDS = 5.0
 LOCK_LOOK_SECONDS = 2.0
 DESCRIPTOR_PAUSE_SECONDS = 0.1
-"""Until an operation that found no free descriptor is tried again."""
+"""The pause before an operation that found no free descriptor is retried."""
 
 Result = TypeVar("Result")
 
 
 class RealDisk:
-    """`replication.ports.Disk` on a directory; used from one event loop, closed by its owner."""
+    """Implements `replication.ports.Disk` on a directory. Use it from one event loop, and close it."""
 
     def __init__(
         self, root: Path, *, reserve_bytes: int = 0, calls: FileCalls | None = None
     ) -> None:
-        """Nothing is touched yet.
+        """Remember the directory, without touching it yet.
 
         Args:
-            root: the data directory; made, with its parents, when it is first needed.
-            reserve_bytes: space kept back from `free_bytes`, from 0; what the store keeps free
-                for votes and deletions is its own matter.
-            calls: the platform's calls; by default those of this platform.
+            root: The data directory. It is created, with its parents, when it is first needed.
+            reserve_bytes: Space that `free_bytes` does not report. It is separate from the reserve
+                that the store keeps for votes and deletions.
+            calls: The system calls to use. The default is those of this platform.
         """
         self._root = root
         self._reserve_bytes = reserve_bytes
@@ -50,7 +49,7 @@ class RealDisk:
         self._threads: DiskThreads | None = None
         self._lock: DirectoryLock | None = None
         self.descriptor_waits = 0
-        """How often there was no free descriptor, since the start."""
+        """How many times an operation has found no free descriptor."""
 
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
@@ -130,7 +129,7 @@ class RealDisk:
             self._lock = await self._run(self._take_lock)
 
     async def lost_lock(self) -> OSError:
-        """Returns, once the directory is not this process's any more, why."""
+        """Wait until this process loses its lock on the directory, and return the cause."""
         while True:
             await asyncio.sleep(LOCK_LOOK_SECONDS)
             if self._lock is not None:
@@ -140,7 +139,7 @@ class RealDisk:
                     return error
 
     async def close(self) -> None:
-        """End the threads behind what was submitted, and give the lock back."""
+        """Stop the threads after the submitted work, and release the lock."""
         threads, self._threads = self._threads, None
         if threads is not None:
             for group in threads.all():
@@ -178,8 +177,10 @@ class RealDisk:
         return await self._with_descriptor(lambda: self._submit(work))
 
     async def _with_descriptor(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
-        """Its result, once there is a descriptor for it. Nothing waits on a thread: files are closed
-        there."""
+        """Retry the attempt until a descriptor is free, and return its result.
+
+        The wait happens on the event loop, because the threads are needed to close other files.
+        """
         while True:
             try:
                 return await attempt()
@@ -191,10 +192,10 @@ class RealDisk:
 
 
 def _nothing() -> None:
-    """Directory operations have nobody waiting behind them."""
+    """Do nothing when a directory operation finishes, since no other operation waits for it."""
 
 
 def _close_unwanted(opened: asyncio.Future[int]) -> None:
-    """The caller of an open gave up while a thread carried it out."""
+    """Close a file whose caller was cancelled while a thread was opening it."""
     if not opened.cancelled() and opened.exception() is None:
         os.close(opened.result())

@@ -1,8 +1,8 @@
-"""One open file whose operations take effect in the order of the calls.
+"""Implements an open file whose operations take effect in the order of the calls.
 
-Operations that can not tell the difference run side by side: reads with reads, and a read with a
-write of other bytes. Everything else waits for what it conflicts with. So a cold read of an old
-range never delays the append at the end, and a sync never overtakes the writes before it.
+Operations run concurrently if their order cannot be observed: two reads, or a read and a write of
+different bytes. Any other operation waits for the earlier ones that it conflicts with. A slow read
+of old data therefore never delays an append, and a sync never overtakes earlier writes.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from streamlog.adapters.disk.io_threads import DiskThreads, IoThreads, Job
 from streamlog.adapters.disk.syscalls import FileCalls, read_fully
 
 UNBOUNDED: Final = 1 << 63
-"""The end of a range that reaches to the end of the file, wherever that will be."""
+"""The end of a range that extends to the end of the file, however large the file becomes."""
 
 
 class _Operation:
-    """An operation from its call to its end."""
+    """An unfinished operation on a range of the file, with the later operations that wait for it."""
 
     __slots__ = ("end", "followers", "job", "mutates", "start", "threads", "waiting_for")
 
@@ -32,7 +32,7 @@ class _Operation:
         self.job: Job | None = None
 
     def conflicts_with(self, other: _Operation) -> bool:
-        """Their order can be told: two mutations, or a mutation of what the other reads."""
+        """Return whether the order matters: both mutate, or one mutates bytes that the other reads."""
         if self.mutates and other.mutates:
             return True
         if not (self.mutates or other.mutates):
@@ -41,10 +41,10 @@ class _Operation:
 
 
 class RealFile:
-    """`replication.ports.File` on a descriptor.
+    """Implements `replication.ports.File` on a file descriptor.
 
-    Invariant: `_pending` holds the unfinished operations in the order of their calls, and one is
-    submitted to its threads only when it waits for none of those before it.
+    Invariant: `_pending` holds the unfinished operations in call order. An operation is submitted
+    to a thread only when all earlier conflicting operations have finished.
     """
 
     def __init__(
@@ -137,13 +137,13 @@ class RealFile:
         await self._start(_Operation(start, end, mutates=True, threads=threads), work)
 
     def _start(self, operation: _Operation, work: Callable[[], object]) -> asyncio.Future[Any]:
-        """Submit the operation, now or when those that it conflicts with are done."""
+        """Submit the operation as soon as all earlier conflicting operations have finished."""
         self._check_open()
         future: asyncio.Future[Any] = self._loop.create_future()
 
         def finished() -> None:
             self._pending.remove(operation)
-            operation.job = None  # a cycle, which would keep the buffers until it is collected
+            operation.job = None  # Break the cycle that would keep the buffers alive.
             for follower in operation.followers:
                 follower.waiting_for -= 1
                 if follower.waiting_for == 0 and follower.job is not None:
@@ -164,7 +164,7 @@ class RealFile:
             raise OSError(errno.EBADF, "the file was closed", self._path)
 
     def _check_sound(self) -> None:
-        """After a failed flush the kernel may call lost pages clean: nothing may follow it."""
+        """Raise if a flush has failed, because the kernel may then treat lost pages as clean."""
         if self._failure is not None:
             raise OSError(errno.EIO, f"an earlier flush failed: {self._failure}", self._path)
 

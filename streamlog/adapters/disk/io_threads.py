@@ -1,23 +1,23 @@
-"""Threads that carry out blocking calls for the event loop.
+"""Runs the disk's blocking calls on threads, and returns their results to the event loop.
 
-Kinds of work never share threads:
+Each kind of work has its own threads:
 
-| threads | what runs there | why apart |
+| threads | what runs there | why they are separate |
 |---|---|---|
-| journal (1) | `write_durable` of journal files | nothing may stand before a flush |
-| writes | segment writes, direct durable appends, cuts, zero-filling | order is per file, so a few suffice |
-| syncs | fdatasync of checkpoints | tens of ms each when many files are dirty |
-| reads | reads that miss the page cache | a cold reader delays only other cold readers |
-| housekeeping | open, close, list, rename, remove, directories | an unlink of a large file is slow |
+| journal (1) | `write_durable` of journal files | Nothing may delay a journal flush. |
+| writes | segment writes, direct durable appends, truncation, zero-filling | Order matters only per file, so a few suffice. |
+| syncs | fdatasync of checkpoints | Each takes tens of ms when many files are dirty. |
+| reads | reads that miss the page cache | A cold read then delays only other cold reads. |
+| housekeeping | open, close, list, rename, remove, directories | Unlinking a large file is slow. |
 
-A thread hands its result back through `Completions`, which wakes the loop once for
-all results that have gathered since it last looked, not once for each.
+Threads return results through `Completions`, which wakes the loop once for all results that have
+accumulated.
 
-Bound: a job waits in the queue only while its caller waits for it. A caller that gives up a read
-leaves a job that is skipped when its turn comes; a write is carried out all the same.
+The queues have no limit of their own, because each job has a caller that waits for it. If the
+caller is cancelled, a queued read is skipped, but a write is still carried out.
 
-Rejected: `loop.run_in_executor`: one wake-up, one lock and two futures for every call, and one
-queue shared by everything.
+`loop.run_in_executor` is not used, because it costs a wake-up, a lock and two futures per call, and
+has one queue for all kinds of work.
 """
 
 from __future__ import annotations
@@ -38,25 +38,25 @@ HOUSEKEEPING_THREADS = 2
 
 @dataclass(slots=True, eq=False)
 class Job:
-    """One blocking call."""
+    """One blocking call and its outcome."""
 
     work: Callable[[], object]
     future: asyncio.Future[Any]
-    """Gets the result or the exception, unless it was cancelled."""
+    """The future that receives the result or the exception, unless it was cancelled."""
     finished: Callable[[], None]
-    """Called on the loop after the work was done or skipped."""
+    """A callback that runs on the loop after the work was done or skipped."""
     droppable: bool = False
-    """Need not be carried out when the future was cancelled before its turn."""
+    """Whether the work may be skipped if the future is cancelled before it starts."""
     result: object = None
     error: BaseException | None = None
 
 
 class Completions:
-    """Carries finished jobs to the loop.
+    """Passes finished jobs from the threads to the event loop.
 
-    Invariant: when `_done` is not empty and the loop is not draining it, a drain is scheduled.
-    A thread appends first and looks at the flag afterwards; the drain clears the flag first and
-    takes afterwards; so a job is either taken by a drain under way or schedules the next one.
+    Invariant: if `_done` is not empty, a drain is running or scheduled. A thread appends its job
+    before it reads the flag, and the drain clears the flag before it takes jobs. So each job is
+    either taken by a running drain or schedules the next one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -65,14 +65,14 @@ class Completions:
         self._scheduled = False
 
     def post(self, job: Job) -> None:
-        """Called on any thread."""
+        """Hand a finished job to the loop. Any thread may call this."""
         self._done.append(job)
         if not self._scheduled:
             self._scheduled = True
             try:
                 self._loop.call_soon_threadsafe(self._drain)
             except RuntimeError:
-                # The loop was closed with work under way: nobody is left to be told.
+                # The loop was closed during the work, so nobody waits for the result.
                 self._done.clear()
 
     def _drain(self) -> None:
@@ -88,9 +88,9 @@ class Completions:
 
 
 class IoThreads:
-    """A fixed number of threads that take jobs from one queue, first come first served.
+    """A fixed number of threads that take jobs from one first-in, first-out queue.
 
-    With one thread, jobs are carried out in the order they were submitted.
+    With one thread, jobs run in the order in which they were submitted.
     """
 
     def __init__(self, name: str, count: int, completions: Completions) -> None:
@@ -105,16 +105,15 @@ class IoThreads:
             thread.start()
 
     def submit(self, job: Job) -> None:
-        """Have a thread carry it out."""
         self._queue.put(job)
 
     def stop(self) -> None:
-        """Let the threads end behind what was submitted; does not wait for them."""
+        """Ask the threads to exit after the submitted jobs, without waiting for them."""
         for _ in self._threads:
             self._queue.put(None)
 
     def join(self, timeout_seconds: float) -> None:
-        """Wait for the threads to end, each at most so long. Blocks."""
+        """Block until the threads have exited, waiting at most `timeout_seconds` for each."""
         for thread in self._threads:
             thread.join(timeout_seconds)
 
@@ -123,10 +122,10 @@ class IoThreads:
             if not (job.droppable and job.future.cancelled()):
                 try:
                     job.result = job.work()
-                except BaseException as error:  # It belongs to the caller.
+                except BaseException as error:  # It is raised in the caller.
                     job.error = error
             self._completions.post(job)
-            # Keeping the name would keep the job's buffers alive until the next one comes.
+            # Otherwise the job's buffers would stay alive until the next job arrives.
             del job
 
 
@@ -142,7 +141,7 @@ class DiskThreads:
 
     @classmethod
     def started(cls, loop: asyncio.AbstractEventLoop) -> DiskThreads:
-        """All of them, running, with their results going to the loop."""
+        """Start all threads. Their results are delivered on `loop`."""
         done = Completions(loop)
         return cls(
             journal=IoThreads("journal", 1, done),
@@ -153,5 +152,4 @@ class DiskThreads:
         )
 
     def all(self) -> tuple[IoThreads, ...]:
-        """Every kind."""
         return (self.journal, self.writes, self.syncs, self.reads, self.housekeeping)

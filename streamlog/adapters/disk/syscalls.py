@@ -1,16 +1,15 @@
-"""The few system calls whose form depends on the platform, each releasing the GIL once.
+"""Wraps the file system calls that differ between platforms.
 
-Linux is the production platform: a durable write is one `pwritev` with RWF_DSYNC, and a read that
-must not wait is `preadv` with RWF_NOWAIT. Where Python or the file system lacks these flags, a
-durable write is a write and then `fdatasync`, and every read goes to a thread.
+Linux is the production platform. There a durable write is one `pwritev` with RWF_DSYNC, and a read
+that must not block is `preadv` with RWF_NOWAIT. If Python or the file system lacks these flags, a
+durable write is a write followed by `fdatasync`, and every read goes to a thread.
 
-Elsewhere (macOS) the same promises are kept with more
-calls: a durable write is a write and then F_FULLFSYNC, since plain fsync stops at the drive's
-cache there, and nothing is ever said to be at hand.
+Other platforms give the same guarantees with more calls. On macOS a plain fsync stops at the
+drive's cache, so a durable write is a write followed by F_FULLFSYNC. Every read goes to a thread.
 
-Why one call: a thread that comes back from a system call must win the GIL back. With two calls a
-flush (`pwrite`, `fdatasync`) a busy event loop makes it wait twice, and the time between them is
-time in which nothing is on its way to the disk.
+One call is preferred because a thread must reacquire the GIL after each system call. With `pwrite`
+and then `fdatasync`, a busy event loop makes the thread wait twice, and the disk is idle between
+the two calls.
 """
 
 from __future__ import annotations
@@ -23,45 +22,48 @@ from collections.abc import Sequence
 from typing import Protocol
 
 IOV_MAX = os.sysconf("SC_IOV_MAX")
-"""Most buffers one vectored call takes (1,024 on Linux)."""
+"""The most buffers that one vectored call accepts (1,024 on Linux)."""
 
 _REFUSED = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
-"""Of a call, or a flag, that is not known there."""
+"""The errors that mean that a call or a flag is not supported."""
 
 SCRATCH_BYTES = 1 << 20
-"""Reads at hand up to this size go through one buffer that is kept."""
+"""The size of the reusable buffer for reads from the page cache."""
 
 
 class FileCalls(Protocol):
-    """What the platform offers on a descriptor. Every failure is an OSError."""
+    """The platform's operations on a file descriptor. Every failure is an OSError."""
 
     def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
         """Write all of the buffers at the offset, into the page cache."""
         ...
 
     def write_durable(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
-        """Write all of the buffers; they are on the disk when it returns."""
+        """Write all the buffers, and return once they are on the disk."""
         ...
 
     def allocate(self, descriptor: int, size: int) -> None:
-        """Let the file have at least `size` bytes; writes below find their space on the disk."""
+        """Grow the file to at least `size` bytes, with disk space allocated for all of them."""
         ...
 
     def sync_data(self, descriptor: int) -> None:
-        """What was written, and the size, are on the disk when it returns."""
+        """Flush the file's data and size to the disk."""
         ...
 
     def sync_directory(self, descriptor: int) -> None:
-        """The directory's entries are on the disk when it returns."""
+        """Flush the directory's entries to the disk."""
         ...
 
     def read_at_hand(self, descriptor: int, offset: int, length: int) -> bytes | None:
-        """Bytes from the page cache; None when some are not there. Fewer only at the end."""
+        """Read from the page cache without blocking, or return None if some bytes are not cached.
+
+        The result is shorter than `length` only at the end of the file.
+        """
         ...
 
 
 def read_fully(descriptor: int, offset: int, length: int) -> bytes:
-    """Read `length` bytes from `offset`; fewer only at the end of the file."""
+    """Read `length` bytes at `offset`. The result is shorter only at the end of the file."""
     data = os.pread(descriptor, length, offset)
     if len(data) == length or not data:
         return data
@@ -74,9 +76,10 @@ def read_fully(descriptor: int, offset: int, length: int) -> bytes:
 
 
 def gathered(buffers: Sequence[bytes]) -> Sequence[bytes]:
-    """The same bytes in at most IOV_MAX buffers that are not empty.
+    """Return the same bytes in at most IOV_MAX non-empty buffers.
 
-    So many buffers are small ones, and joining neighbours costs less than a second durable call.
+    If there are more buffers than that, they are small, and joining neighbours is cheaper than a
+    second durable write.
     """
     if all(buffers) and len(buffers) <= IOV_MAX:
         return buffers
@@ -88,8 +91,11 @@ def gathered(buffers: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: int | None) -> None:
-    """Write until nothing is left: a call may take less than it was given (over 2 GiB, signals,
-    a disk that fills up; the next call then says why)."""
+    """Write all the buffers, and continue after a short write.
+
+    A write is short above 2 GiB, after a signal, or when the disk fills up. In the last case the
+    next call raises the error.
+    """
     rest: Sequence[bytes | memoryview] = gathered(buffers)
     while rest:
         if flags is None:
@@ -103,7 +109,7 @@ def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: 
 
 
 def _after(buffers: Sequence[bytes | memoryview], written: int) -> list[bytes | memoryview]:
-    """What is left of the buffers behind their first `written` bytes."""
+    """Return what remains of the buffers after their first `written` bytes."""
     for index, buffer in enumerate(buffers):
         if written < len(buffer):
             return [memoryview(buffer)[written:], *buffers[index + 1 :]]
@@ -112,14 +118,14 @@ def _after(buffers: Sequence[bytes | memoryview], written: int) -> list[bytes | 
 
 
 def _write_zeros(descriptor: int, size: int) -> None:
-    """From the end of the file up to `size` bytes."""
+    """Extend the file with zeros to `size` bytes."""
     end = os.fstat(descriptor).st_size
     while end < size:
         end += os.pwrite(descriptor, bytes(min(SCRATCH_BYTES, size - end)), end)
 
 
 class PortableCalls:
-    """The slower way that is as safe: for macOS, and for whatever lacks the RWF_ flags."""
+    """Implements `FileCalls` for platforms other than Linux. It is slower, but equally safe."""
 
     def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
         _write_fully(descriptor, buffers, offset, None)
@@ -149,7 +155,10 @@ class PortableCalls:
 if sys.platform == "linux":
 
     class LinuxCalls:
-        """One call for each promise. Not thread-safe in `read_at_hand`: the loop's thread only."""
+        """Implements `FileCalls` with one system call per operation where possible.
+
+        `read_at_hand` is not thread-safe, so call it only on the event loop's thread.
+        """
 
         def __init__(self) -> None:
             self._scratch = bytearray(SCRATCH_BYTES)
@@ -167,7 +176,7 @@ if sys.platform == "linux":
                 except OSError as error:
                     if error.errno not in _REFUSED:
                         raise
-                    self._dsync = False  # A file system, or a sandbox, that takes no flags.
+                    self._dsync = False  # The file system or sandbox refuses the flag.
             _write_fully(descriptor, buffers, offset, None)
             os.fdatasync(descriptor)
 
@@ -177,7 +186,7 @@ if sys.platform == "linux":
             except OSError as error:
                 if error.errno not in _REFUSED:
                     raise
-                _write_zeros(descriptor, size)  # A file system that can not.
+                _write_zeros(descriptor, size)  # The file system lacks fallocate.
 
         def sync_data(self, descriptor: int) -> None:
             os.fdatasync(descriptor)
@@ -188,7 +197,7 @@ if sys.platform == "linux":
         def read_at_hand(self, descriptor: int, offset: int, length: int) -> bytes | None:
             if not self._nowait:
                 return None
-            # The kept buffer spares the zeroing of a new one; only what was read is copied out.
+            # Reusing the buffer avoids zeroing a new one. Only the bytes read are copied out.
             scratch = self._scratch if length <= SCRATCH_BYTES else bytearray(length)
             with memoryview(scratch) as whole, whole[:length] as view:
                 try:
@@ -198,7 +207,7 @@ if sys.platform == "linux":
                 except OSError as error:
                     if error.errno not in _REFUSED:
                         raise
-                    # This file system can not tell; every read goes to a thread from now on.
+                    # The file system lacks RWF_NOWAIT, so all further reads go to a thread.
                     self._nowait = False
                     return None
                 if got < length and offset + got < os.fstat(descriptor).st_size:
@@ -207,7 +216,7 @@ if sys.platform == "linux":
 
 
 def platform_calls() -> FileCalls:
-    """The calls for the platform this runs on."""
+    """Return the implementation of `FileCalls` for this platform."""
     if sys.platform == "linux":
         return LinuxCalls()
     return PortableCalls()

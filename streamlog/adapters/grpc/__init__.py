@@ -1,1 +1,1 @@
-"""The gRPC server that clients connect to, and its limits on connections."""
+"""Runs the gRPC server that clients connect to, and enforces its limits on connections."""

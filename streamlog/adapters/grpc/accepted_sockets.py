@@ -1,11 +1,11 @@
-"""The connections that gRPC accepted. It has no hook for them, so they are found among the descriptors of
-this process, as Linux shows them.
+"""Finds the connections that gRPC has accepted, so that they can be inspected and closed.
 
-That is done on the loop, in slices: no call here waits for anything, and a thread would have to win the
-interpreter back from a busy loop after each one.
+gRPC has no hook for its connections, so this module searches the process's descriptors in /proc.
+The search runs on the event loop in short slices. None of its calls block, and a thread would have
+to reacquire the GIL from a busy loop after each one.
 
-Invariant: gRPC may close a descriptor at any moment, and its number may be used again; only a duplicate
-that proved to be the same socket is ever shut down.
+gRPC may close a descriptor at any moment, and its number may then be reused. Invariant: only a
+duplicate that has been verified to be the same socket is ever shut down.
 """
 
 from __future__ import annotations
@@ -29,15 +29,17 @@ SLICE_S: Final = 0.002
 _BYTES_RECEIVED: Final = struct.Struct("128xQ")
 """`tcpi_bytes_received` in `struct tcp_info`, since Linux 4.1."""
 _RESET: Final = struct.pack("ii", 1, 0)
-"""Without a reset at the close, a client that is in the middle of a write waits for minutes."""
+"""The SO_LINGER value that resets a connection. Without it, a writing client would wait for
+minutes.
+"""
 
 Peer = tuple[str, int]
-"""IP address and port."""
+"""The IP address and port of a client."""
 Item = TypeVar("Item")
 
 
 async def in_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
-    """Other tasks run after each SLICE_S of work on them."""
+    """Yield the items, and let other tasks run after each SLICE_S of work."""
     began_s = time.monotonic()
     for item in items:
         yield item
@@ -48,7 +50,7 @@ async def in_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
 
 @lru_cache(maxsize=4_096)
 def peer_of(uri: str) -> Peer:
-    """Of gRPC's "ipv4:127.0.0.1:80" or "ipv6:%5B::1%5D:80"; ("", 0) of its "unknown"."""
+    """Parse gRPC's name of a peer, such as "ipv4:127.0.0.1:80". Its "unknown" becomes ("", 0)."""
     host, _, port = unquote(uri).partition(":")[2].rpartition(":")
     return _plain(host.strip("[]")), int(port or 0)
 
@@ -59,18 +61,18 @@ def _plain(host: str) -> str:
 
 @dataclass(slots=True, eq=False)
 class AcceptedSocket:
-    """It stays gRPC's."""
+    """A connection that gRPC accepted. gRPC still owns the descriptor."""
 
     descriptor: int
     identity: str
-    """Where its link in DESCRIPTORS points: "socket:[INODE]"."""
+    """The target of the descriptor's link in /proc, in the form "socket:[INODE]"."""
     peer: Peer
     found_s: float = field(default_factory=time.monotonic)
     released_bytes: int = 0
-    """Of those received, so many are known not to be in memory any more."""
+    """How many of the received bytes are known to be no longer in memory."""
 
     def received_bytes(self) -> int:
-        """Since it was accepted; 0 when it is closed."""
+        """Return the number of bytes received on the connection, or 0 if it is closed."""
         with suppress(OSError, struct.error), _borrowed(self.descriptor) as seen:
             info = seen.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_RECEIVED.size)
             if _identity(self.descriptor) == self.identity:
@@ -78,7 +80,7 @@ class AcceptedSocket:
         return 0
 
     def shut_down(self) -> None:
-        """To gRPC it is as if the client had gone."""
+        """Shut the connection down. To gRPC it looks as if the client had disconnected."""
         with suppress(OSError), self.duplicate() as same:
             same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
             same.shutdown(socket.SHUT_RDWR)
@@ -97,16 +99,18 @@ class AcceptedSocket:
 
 
 class AcceptedSockets:
-    """Of one listener."""
+    """Finds the sockets that belong to one gRPC listener."""
 
     def __init__(self, hosts: Collection[str], port: int) -> None:
-        """`hosts`: the IP addresses that it is bound to."""
+        """Watch the listener that is bound to `port` on the IP addresses in `hosts`."""
         self._hosts = None if any(map(is_unspecified, hosts)) else set(map(_plain, hosts))
         self._port = port
         self._seen: dict[str, AcceptedSocket | None] = {}
 
     async def find(self) -> list[AcceptedSocket]:
-        """Oldest first; a connection is the same object each time. Raises OSError."""
+        """Return the connections, oldest first. Each is the same object on every call. Raises
+        OSError.
+        """
         seen: dict[str, AcceptedSocket | None] = {}
         with os.scandir(DESCRIPTORS) as entries:
             async for entry in in_slices(entries):
@@ -148,7 +152,7 @@ def _identity(descriptor: int) -> str:
 
 @contextmanager
 def _borrowed(descriptor: int) -> Iterator[socket.socket]:
-    # As IPv6, Python has room for the addresses of both families.
+    # With AF_INET6, Python's address buffer is large enough for both families.
     seen = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, 0, fileno=descriptor)
     try:
         yield seen

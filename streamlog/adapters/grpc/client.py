@@ -1,4 +1,4 @@
-"""One gRPC call of a node to another one: where that takes the calls of clients, and as a client."""
+"""Makes a single gRPC call to another node's client address, as an ordinary client would."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from streamlog.client.connections import grpc_transport
 async def ask(
     address: str, method: str, request: bytes, timeout_ms: float, ca: bytes | None = None
 ) -> bytes:
-    """The answer to a unary call on a connection of its own. Raises CallFailed.
+    """Make a unary call on a new connection, and return the response. Raises CallFailed.
 
-    `ca`: with TLS, trusting these CAs in PEM, or the public ones when it is empty.
+    `ca` holds the trusted CAs in PEM. If it is empty, the public CAs are trusted. If it is None,
+    the call uses clear text.
     """
     options = grpc_transport.CHANNEL_OPTIONS
     channel: Any
@@ -31,5 +32,5 @@ async def ask(
             return bytes(await channel.unary_unary(method)(request, timeout=timeout_ms / 1_000))
         except grpc.aio.AioRpcError as error:
             code, message = StatusCode(error.code().value[0]), error.details()
-    del channel  # whoever keeps the error keeps this frame
+    del channel  # The error's traceback would keep the channel alive.
     raise CallFailed(code, f"{address}: {message or code.name}")

@@ -1,28 +1,30 @@
-"""Closes the connections of a listener that are over a limit.
+"""Closes those connections of a gRPC listener that exceed a limit.
 
-A connection is *authenticated* from its first call with valid credentials on, and *anonymous* until then.
-Where nobody must log in, only the last row holds.
+A connection is *anonymous* until its first call with valid credentials, and *authenticated*
+afterwards. If the listener needs no login, only the last limit applies.
 
-| limit | closed |
+| limit | connections that are closed |
 |---|---|
-| anonymous connections hold ANONYMOUS_BYTES_MAX together | the largest of the address with most |
-| one had no successful call for ANONYMOUS_IDLE_S | that one |
-| they are more than half of what the listener may have | the oldest of the address with most |
-| a user has more than its share of what the listener may have | that user's newest |
-| connections per address | its anonymous ones, then its newest |
+| Anonymous connections hold ANONYMOUS_BYTES_MAX together. | the largest ones of the address that holds most |
+| An anonymous one had no successful call for ANONYMOUS_IDLE_S. | that one |
+| Anonymous ones are over half of the listener's maximum. | the oldest ones of the address that has most |
+| A user exceeds its share of the listener's maximum. | that user's newest ones |
+| An address exceeds open.connections.per.address. | its anonymous ones, then its newest ones |
 
-The last three spare a connection for the time of a handshake, so probes and `PeerEndpoint` get through.
+The last three limits spare a new connection for the handshake timeout, so that health probes and
+`PeerEndpoint` get through.
 
-grpcio can neither refuse a connection by its address nor limit a message by its method, and it gathers a
-message before Python sees any of it. So limits are restored after the fact, at a sweep of the sockets,
-and are exceeded by what arrives until then. Sweeps are SWEEP_S apart. While anonymous callers are active
-they come as often as ACTIVE_SHARE allows, down to POLL_S, and at once when the process has grown by
-GROWTH_BYTES. Growth alone would not do: memory that was freed is filled again unseen.
+grpcio cannot refuse a connection by address or limit a message's size by method, and it buffers a
+whole message before Python sees it. So a periodic sweep of the sockets enforces the limits, and
+they can be exceeded between sweeps. SWEEP_S bounds the pause between sweeps. While anonymous
+callers are active, sweeps run as often as ACTIVE_SHARE allows, but at least POLL_S apart. A sweep
+also runs as soon as the process has grown by GROWTH_BYTES. Watching growth alone would not suffice,
+because freed memory is reused without the process growing.
 
-The calls under way are divided among the users, too (`streamlog.model.shares`). A call beyond its user's
-share is refused before its request is read.
+Concurrent calls are divided among the users too (`streamlog.model.shares`). A call that exceeds its
+user's share is refused before its request is read.
 
-Rejected: a proxy in front of gRPC, through which every byte of every client would pass in Python.
+A proxy in front of gRPC could enforce the limits exactly, but every byte would pass through Python.
 """
 
 from __future__ import annotations
@@ -53,14 +55,15 @@ from streamlog.model.shares import Shares, ceiling, limit_within
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
 CALL_BYTES: Final = 16 << 10
-"""What an open call counts as; so anonymous callers keep a tenth of a listener's calls at most."""
+"""The memory that an open call is charged. It limits anonymous calls to about a tenth of CALLS_MAX.
+"""
 CALLS_WITH_LOGINS_MAX: Final = ceiling(CALLS_MAX) + ANONYMOUS_BYTES_MAX // CALL_BYTES
 """The calls that a listener must have room for: those of users, and those of anonymous callers."""
 ANONYMOUS_IDLE_S: Final = 60.0
 SWEEP_S: Final = (1.0, 10.0)
-"""Least and longest pause; in between, sweeps take a hundredth of the time."""
+"""The shortest and longest pause between sweeps. Within that range, sweeps take 1% of the time."""
 ACTIVE_SHARE: Final = 0.05
-"""Of the loop's time."""
+"""The fraction of the event loop's time that sweeps may take while anonymous callers are active."""
 POLL_S: Final = 0.01
 GROWTH_BYTES: Final = 8 << 20
 
@@ -69,19 +72,19 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Caller:
-    """What the calls of one connection showed."""
+    """What the calls on one connection have revealed about its client."""
 
     authenticated: bool = False
     anonymous_calls: int = 0
-    """That are open."""
+    """The number of open calls that have no known user."""
     called_s: float = 0.0
     succeeded_s: float = 0.0
     user: str = ""
-    """Who made the first call with valid credentials."""
+    """The user who made the first call with valid credentials."""
 
 
 class ConnectionLimits:
-    """Of one listener."""
+    """Enforces the limits on the connections and calls of one gRPC listener."""
 
     def __init__(
         self,
@@ -92,7 +95,9 @@ class ConnectionLimits:
         per_address: int,
         spared_ms: float,
     ) -> None:
-        """`logins`: callers must log in. `per_address`: 0 for no limit."""
+        """Set the limits. `logins` says whether callers must log in. A `per_address` of 0 is no
+        limit.
+        """
         self._listener, self._logins = listener, logins
         self._anonymous_max, self._per_address = connections_max // 2, per_address
         self._user_connections_limit = limit_within(connections_max)
@@ -104,7 +109,9 @@ class ConnectionLimits:
         self._log_limit = LogLimit(time.monotonic)
 
     def caller(self, peer: str) -> Caller:
-        """Of a call that begins; `peer` as gRPC names it."""
+        """Record that a call begins, and return its connection's state. `peer` is gRPC's name for
+        it.
+        """
         if (caller := self._callers.get(key := peer_of(peer))) is None:
             caller = self._callers[key] = Caller()
         caller.called_s = time.monotonic()
@@ -112,7 +119,7 @@ class ConnectionLimits:
 
     @contextmanager
     def anonymous_call(self, caller: Caller) -> Iterator[None]:
-        """Around a call, for as long as it is not known who makes it."""
+        """Count a call as anonymous for the duration of the block."""
         caller.anonymous_calls += 1
         self._anonymous_calls += 1
         self._active.set()
@@ -132,7 +139,7 @@ class ConnectionLimits:
         return calls.holding(user)
 
     async def enforce(self, sockets: AcceptedSockets) -> None:
-        """Until it is cancelled; returns at once where there is no limit."""
+        """Sweep the sockets until cancelled. Return immediately if no limit applies."""
         least_s, longest_s = SWEEP_S
         while self._logins or self._per_address:
             began_s, used_s = time.monotonic(), time.thread_time()
@@ -148,7 +155,9 @@ class ConnectionLimits:
                 await asyncio.sleep(least_s)
 
     async def _urgent(self, affordable_s: float) -> None:
-        """Returns when anonymous callers are active, and that time has come or memory grows."""
+        """Wait until anonymous callers are active and either `affordable_s` has come or memory
+        grows.
+        """
         allowed_bytes = self._memory_bytes() + GROWTH_BYTES
         while True:
             if not self._anonymous_calls:
@@ -164,7 +173,7 @@ class ConnectionLimits:
 
     async def _sweep(self, sockets: list[AcceptedSocket], began_s: float) -> None:
         peers = {each.peer for each in sockets}
-        # Who called while the sockets were looked for may have been missed.
+        # Keep callers that arrived during the search, which may have missed their sockets.
         self._callers = {
             peer: caller
             for peer, caller in self._callers.items()
@@ -196,7 +205,7 @@ class ConnectionLimits:
 
 
 async def _held_bytes(callers: Mapping[AcceptedSocket, Caller]) -> dict[AcceptedSocket, int]:
-    """What each anonymous connection may have in memory: all since it last had no call open."""
+    """Estimate each anonymous connection's memory, from its input since it last had no open call."""
     held: dict[AcceptedSocket, int] = {}
     async for each, caller in in_slices(callers.items()):
         if not caller.authenticated and (received := each.received_bytes()):
@@ -223,7 +232,7 @@ def _surplus(
 
 
 def _over_share(callers: Mapping[AcceptedSocket, Caller], limit: int) -> Iterator[AcceptedSocket]:
-    """Yield the connections for which their user had no room when they came."""
+    """Yield the connections that exceeded their user's share when they arrived."""
     if len(callers) <= limit:
         return
     shares = Shares(limit)
@@ -237,7 +246,10 @@ def _over_share(callers: Mapping[AcceptedSocket, Caller], limit: int) -> Iterato
 
 
 def _heaviest(weights: Mapping[AcceptedSocket, int], limit: int) -> Iterator[AcceptedSocket]:
-    """Those without which the sum is within the limit: by the weight of their address, then their own."""
+    """Yield connections to close until the remaining weights are within the limit.
+
+    The address with the largest total weight comes first, and within it the heaviest connection.
+    """
     addresses: Counter[str] = Counter()
     for each, weight in weights.items():
         addresses[each.peer[0]] += weight

@@ -1,13 +1,14 @@
-"""Brings the handshakes that fail at gRPC's listeners into the node's log.
+"""Reports failed handshakes at the gRPC listeners in the node's log.
 
-gRPC's core tells of them only on standard error, at its level INFO, without the peer, and a line each
-time. So descriptor 2 becomes a pipe that a thread reads, and `sys.stderr` leads to where that led.
-Other lines can hold a client's text, so they are not passed on as they are: those of gRPC are dropped, as
-they are without this, and of the rest the log gets one now and then.
+gRPC's core reports them only on standard error, at its INFO level, with no rate limit and without
+the peer. So this module replaces descriptor 2 with a pipe that a thread reads, and points
+`sys.stderr` at the original output. Other lines in the pipe may contain a client's text, so they
+are not passed on unchanged. gRPC's own lines are dropped, and the rest are logged at a limited
+rate.
 
-Of a client that speaks another protocol, such as TLS at a clear-text listener, gRPC tells only in a trace
-of every frame. Such a client is known here by a connection that no call follows. Kafka's clients are
-recognized by `stray_kafka_clients`, which learns here when to look for them.
+A client may also speak the wrong protocol, such as TLS at a clear-text listener. gRPC reports that
+only in a trace of every frame, so this module detects it as a connection on which no call follows.
+`stray_kafka_clients` recognizes Kafka's clients, and this module notifies it of new connections.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ _TRACE: Final = "=== Source Location Trace: ==="
 _SOURCE_LOCATION = re.compile(r"\S+:\d+$")
 _HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
 _ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
-"""Only the trace tells of it: gRPC's clients hang up without an alert when they distrust a CA."""
+"""Matches the only sign of a gRPC client that distrusts the CA, which disconnects without an alert.
+"""
 _ACCEPTED = re.compile(
     r"error=OK .*auth_context=.*local_address=[^,]+:(\d+), .*peer_address=([^,]+), .*server_credentials="
 )
@@ -54,25 +56,29 @@ _LOG = logging.getLogger(__name__)
 
 
 class FirstCalls:
-    """Finds connections without a call. Peers are named as gRPC does. Three threads use it."""
+    """Finds connections on which no call arrives. Three threads use it. Peers have gRPC's names."""
 
     def __init__(self) -> None:
         self._accepted: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
-        # One period more on each side: a call can be here before the line about its connection.
+        # Keep an extra period on each side, as a call can arrive before its connection's log line.
         self._called: deque[set[str]] = deque(maxlen=4)
 
     def accepted(self, peer: str, port: int) -> None:
-        """The handshake is done; HTTP/2 must follow."""
+        """Record that a connection has finished its handshake, so a call should follow."""
         self._accepted[-1][peer] = port
 
     def called(self, peer: str) -> None:
-        """Nothing is kept before the first period."""
+        """Record a call from the peer. Calls before the first period are ignored."""
         if self._called:
             self._called[-1].add(peer)
 
     def next_period(self) -> list[tuple[str, int]]:
-        """Host and port of those who had a whole period, and did not call. Commands probe the port
-        first, so a connection does not count when its host's next one calls."""
+        """Start a new period, and return the host and port of connections that made no call in a
+        full one.
+
+        Commands probe a port before they connect. A silent connection is therefore ignored if the
+        next connection from the same host makes a call.
+        """
         self._called.append(set())
         due, newer = (each.copy() for each in self._accepted)
         self._accepted.append({})
@@ -86,11 +92,11 @@ class FirstCalls:
 
 
 FIRST_CALLS: Final = FirstCalls()
-"""One for the process, as standard error is."""
+"""The single instance, which is global because standard error is."""
 
 
 class Connections:
-    """Tells tasks of the event loop that gRPC has begun a new connection."""
+    """Notifies tasks on the event loop when gRPC accepts a new connection."""
 
     def __init__(self) -> None:
         self.are_reported = False
@@ -120,15 +126,18 @@ CONNECTIONS: Final = Connections()
 
 @contextmanager
 def handshake_failures_logged() -> Iterator[None]:
-    """Enter before gRPC is first used. Who set GRPC_VERBOSITY gets gRPC's own lines instead."""
+    """Log failed handshakes within the block, which must begin before gRPC is first used.
+
+    If the user has set GRPC_VERBOSITY, this does nothing, and gRPC's own lines appear instead.
+    """
     if os.environ.get(VERBOSITY, "NONE") != "NONE":
         yield
         return
     os.environ[VERBOSITY] = "INFO"
     os.environ["GRPC_TRACE"] = "handshaker"
     source, sink = os.pipe()
-    os.set_blocking(sink, False)  # Rather lose a line than stop a thread of gRPC.
-    # Never closed: a crash must find it, since what is in the pipe then is lost.
+    os.set_blocking(sink, False)  # Losing a line is better than blocking a gRPC thread.
+    # This stays open for crash reports, because output in the pipe is lost in a crash.
     output = os.fdopen(os.dup(STANDARD_ERROR), "w", 1, errors="backslashreplace", closefd=False)
     faulthandler.enable(output)
     os.dup2(sink, STANDARD_ERROR)

@@ -1,35 +1,37 @@
-"""How the gRPC server is set up: every option that matters, in one place, none left to a default.
-Channels are set up in `streamlog/client/connections/grpc_transport.py`.
+"""Sets the options of the gRPC server explicitly, so that none that matters depends on a default.
 
-| choice | why |
+The options of client channels are in `streamlog/client/connections/grpc_transport.py`.
+
+| choice | reason |
 |---|---|
-| `so_reuseport` off | else two servers bind one port, and each gets half of the connections |
-| compression off | payloads are compressed by their producers; and no inflation before a check |
-| keepalive | a peer whose machine vanished is noticed, also when nothing is sent |
-| bounded connections | a further one is closed at once, before it takes what files need |
+| `so_reuseport` is off. | Otherwise two servers could bind one port, and each would get half the connections. |
+| Compression is off. | Producers compress payloads, and nothing should be decompressed before it is validated. |
+| Keepalive is on. | It detects a vanished peer even when nothing is being sent. |
+| Connections are limited. | Excess connections would use up the descriptors that files need. |
 """
 
 from __future__ import annotations
 
 MESSAGE_BYTES_MAX = 64 << 20
-"""Largest message unless the caller says otherwise: whatever is stored can be sent."""
+"""The default limit on a message's size. Anything that can be stored fits within it."""
 MESSAGE_SLACK_BYTES = 64 << 10
-"""On top of the largest message, so that its sender need not count every header byte."""
+"""An allowance on top of the message limit, so that senders need not count every header byte."""
 STREAMS_PER_CONNECTION_MAX = 1_000
 CALLS_MAX = 10_000
-"""Calls under way on one server; a further one ends with RESOURCE_EXHAUSTED. Where callers must log
-in, it is divided among the users, and the server has room for the reserve above it."""
+"""The most concurrent calls per server. Further calls fail with RESOURCE_EXHAUSTED. If callers must
+log in, the limit is divided among the users, and the server also has room for the reserve above it.
+"""
 CONNECTIONS_MAX = 1_000_000
-"""Unless the caller says otherwise, who knows how many descriptors there are."""
+"""The default limit on connections. Callers that know the descriptor limit pass a lower one."""
 HANDSHAKE_TIMEOUT_MS = 120_000
-"""gRPC's own, unless the caller says otherwise; for TLS and the preface of HTTP/2."""
+"""gRPC's own default timeout for the TLS handshake and the HTTP/2 preface."""
 METADATA_BYTES_MAX = 64 << 10
-"""It has room for the longest token. A call with more metadata may be refused."""
+"""The limit on a call's metadata, which has room for the longest token."""
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 PING_INTERVAL_MIN_MS = 5_000
 IDENTITY_ONLY = 1
-"""Bit set of compression algorithms."""
+"""The bit set of compression algorithms that allows only uncompressed messages."""
 
 Options = tuple[tuple[str, int | str], ...]
 
@@ -39,7 +41,9 @@ def server_options(
     connections_max: int = CONNECTIONS_MAX,
     handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
 ) -> Options:
-    """Options of a server that takes and sends messages up to so many bytes."""
+    """Return the options for a server that receives and sends messages of up to
+    `message_bytes_max`.
+    """
     return (
         ("grpc.max_receive_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
         ("grpc.max_send_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),

@@ -1,10 +1,10 @@
-"""The listening half of the network: bytes handlers behind a gRPC server.
+"""Serves a node's handlers, which take and return bytes, with a gRPC server.
 
-What a handler raises decides the status: CallFailed is passed on with its details, anything else
-is a defect, logged here and told to the client as INTERNAL without a word of the traceback.
+If a handler raises CallFailed, the client gets that status with its details. Any other exception is
+a bug. It is logged, and the client gets INTERNAL without any part of the traceback.
 
-Where callers must log in, `Service.admit` is asked before a message of the call is read. To gRPC unary
-methods are streams there, since it would gather their request first.
+If callers must log in, `Service.admit` runs before any message of the call is read. Unary methods
+are then registered with gRPC as streams, because gRPC would otherwise buffer their request first.
 """
 
 from __future__ import annotations
@@ -50,13 +50,16 @@ from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
 
 DETAILS_KEY = "grpc-status-details-bin"
 MESSAGE_BYTES_MAX = 2_000
-"""Of a status message in the trailers, where any byte but plain ASCII takes three; cut above."""
+"""The size at which a status message is truncated. In trailers, each non-ASCII byte counts as
+three.
+"""
 DETAILS_BYTES_MAX = 4_200
-"""They take a third more in the trailers (base64); left out above. With more than 8 KiB of trailers
-gRPC clients tell of these instead of the error."""
+"""The size above which status details are omitted. Base64 adds a third, and with more than 8 KiB of
+trailers gRPC clients report the trailers' size instead of the error.
+"""
 
 CUT = "…"
-"""Ends a message that was too long."""
+"""The mark at the end of a truncated message."""
 _PLAIN = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _LOG = logging.getLogger(__name__)
 AGENT = "user-agent"
@@ -65,11 +68,11 @@ _LIBRARY = "grpc-"
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 _Context = grpc.aio.ServicerContext[bytes, bytes]
 _Handler = Callable[[ServerStream], Awaitable[bytes | None]]
-"""Returns the response of a unary method; None of a stream."""
+"""A handler that returns the response of a unary method, or None for a streaming method."""
 
 
 class GrpcListener:
-    """`replication.ports.Listener`."""
+    """Implements `replication.ports.Listener` for a running gRPC server."""
 
     def __init__(self, server: grpc.aio.Server, address: str, limiting: asyncio.Task[None]) -> None:
         self._server = server
@@ -87,7 +90,7 @@ class GrpcListener:
 
 
 class _ServerStream:
-    """`replication.ports.ServerStream`."""
+    """Implements `replication.ports.ServerStream` on a gRPC call."""
 
     def __init__(self, call: Call, context: _Context) -> None:
         self.call = call
@@ -120,12 +123,13 @@ async def listen(
     connections_per_address: int = 0,
     kafka_addresses: Callable[[], Iterable[str]] = tuple,
 ) -> GrpcListener:
-    """Bind and serve; `name` and `protocol` are the listener's. `tls` is asked at each handshake, on
-    a thread of gRPC's. `connections_per_address`: 0 for no limit. `kafka_addresses` returns where
-    Kafka's clients should connect instead.
+    """Bind the address and start serving, as the listener with this `name` and `protocol`.
+
+    `tls` is called at each handshake, on one of gRPC's threads. A `connections_per_address` of 0 is
+    no limit. `kafka_addresses` returns the addresses that stray Kafka clients should use instead.
 
     Raises:
-        OSError: with the errno of the bind and the address; EADDRINUSE when the port is taken.
+        OSError: The address cannot be bound. The errno is EADDRINUSE if the port is taken.
     """
     mutual = protocol == GRPC_MTLS
     credentials = None if protocol == GRPC else _credentials(tls, mutual=mutual)
@@ -164,7 +168,9 @@ async def listen(
 
 
 def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc.ServerCredentials:
-    """New connections get the certificates of the moment; open ones stay."""
+    """Return credentials that give new connections the current certificates. Open ones are
+    unaffected.
+    """
     if tls is None:
         raise ValueError("a listener with TLS needs certificates")
     held = tls()
@@ -182,7 +188,7 @@ def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Host (without the brackets of IPv6) and port. Raises OSError(EINVAL)."""
+    """Return the host, without IPv6 brackets, and the port. Raises OSError(EINVAL)."""
     parts = addresses.split_address(address)
     if parts is None:
         raise OSError(errno.EINVAL, "not a host:port", address)
@@ -190,8 +196,10 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 async def _probe(address: str, host: str, port: int) -> list[str]:
-    """Bind and close, for the reason: gRPC itself says only that it could not. Returns the IP
-    addresses."""
+    """Try to bind the address, and return its IP addresses.
+
+    This yields the cause of a failure, which gRPC itself does not report.
+    """
     try:
         found = await asyncio.get_running_loop().getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -204,14 +212,14 @@ async def _probe(address: str, host: str, port: int) -> list[str]:
         raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
     except OSError as error:
         raise OSError(error.errno, error.strerror, address) from error
-    # To gRPC localhost is ::1, too, whatever the system says.
+    # gRPC also binds ::1 for localhost, regardless of the system's resolver.
     return [str(target[0]) for *_, target in found] + (["::1"] if host == "localhost" else [])
 
 
 def _handlers(
     service: Service, listener: str, mutual: bool, limits: ConnectionLimits | None
 ) -> grpc.GenericRpcHandler:
-    """`limits`: where callers must log in."""
+    """Return gRPC's handlers for a service. `limits` is None unless callers must log in."""
 
     def admitted(handler: _Handler) -> _Handler:
         return handler if limits is None else partial(_admitted, service, limits, handler)
@@ -234,7 +242,9 @@ def _handlers(
 async def _admitted(
     service: Service, limits: ConnectionLimits, handler: _Handler, stream: ServerStream
 ) -> bytes | None:
-    """A service without `admit` is for anybody."""
+    """Authenticate the call, and run its handler within the limits. Without `admit`, anybody may
+    call.
+    """
     caller = limits.caller(stream.call.peer)
     if not caller.authenticated:
         with limits.anonymous_call(caller):
@@ -248,7 +258,7 @@ async def _admitted(
 
 
 async def answer_of(handler: UnaryHandler, stream: ServerStream) -> bytes:
-    """To a unary call that comes as a stream."""
+    """Run a unary handler on the first message of a stream, and return its response."""
     request = await stream.receive()
     if request is None:
         raise CallFailed(StatusCode.INVALID_ARGUMENT, "the call ended without its request")
@@ -279,7 +289,7 @@ def _stream(
         try:
             return await handler(stream)
         except CallFailed as failure:
-            # gRPC keeps this frame in a cycle; by its traceback the failure would keep the requests.
+            # Copy it: gRPC keeps this frame in a cycle, and the traceback would retain the requests.
             answer = CallFailed(failure.code, failure.message, failure.details)
         except Exception as error:
             answer = _defect(stream.call, error)
@@ -299,7 +309,7 @@ def _call_of(method: str, listener: str, mutual: bool, context: _Context) -> Cal
             agent = str(value)
         elif key == AUTHORIZATION:
             authorization = str(value)
-    # Applications say who they are before the name of their gRPC library.
+    # In the user agent, the application's name precedes that of its gRPC library.
     client_id = "" if agent.startswith(_LIBRARY) else unquote(agent.partition(f" {_LIBRARY}")[0])
     principal = _certified(context) if mutual else ANONYMOUS
     FIRST_CALLS.called(peer := context.peer())
@@ -307,7 +317,7 @@ def _call_of(method: str, listener: str, mutual: bool, context: _Context) -> Cal
 
 
 def _certified(context: _Context) -> Principal:
-    """The user that the client's certificate names."""
+    """Return the user that the client's certificate names."""
     name = b"".join(context.auth_context().get("x509_common_name", ())).decode(errors="replace")
     return Principal(PrincipalKind.USER, name) if name else ANONYMOUS
 
@@ -322,7 +332,7 @@ def _defect(call: Call, error: Exception) -> CallFailed:
 
 
 async def _end(context: _Context, answer: CallFailed) -> NoReturn:
-    """End the call with a status; raises what gRPC uses to unwind a handler."""
+    """End the call with a status. This raises the exception with which gRPC unwinds a handler."""
     trailers: tuple[tuple[str, bytes], ...] = ()
     if answer.details and len(answer.details) <= DETAILS_BYTES_MAX:
         trailers = ((DETAILS_KEY, answer.details),)
@@ -330,7 +340,7 @@ async def _end(context: _Context, answer: CallFailed) -> NoReturn:
 
 
 def _cut(message: str) -> str:
-    """As much of it as may go into the trailers."""
+    """Truncate the message so that it fits into the trailers."""
     sent = quote(message, safe=_PLAIN)
     if len(sent) <= MESSAGE_BYTES_MAX:
         return message

@@ -1,1 +1,1 @@
-"""HTTP servers: health and metrics of a node, the console and the gateways."""
+"""Runs the HTTP servers for a node's health and metrics, for the console and for the gateways."""

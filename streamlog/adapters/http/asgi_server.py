@@ -21,14 +21,14 @@ from streamlog.adapters.http.certificate import HttpsCertificate
 from streamlog.model.shares import Shares
 
 REQUEST_S: Final = 30.0
-"""For a client to send a request, or to read an answer."""
+"""The time that a client has to send a request or to read a response."""
 KEEP_ALIVE_S: Final = 65
-"""Longer than load balancers keep an idle connection."""
+"""How long an idle connection stays open. It exceeds the usual idle timeout of load balancers."""
 STOP_S: Final = 10
 
 
 class _Connection(H11Protocol):
-    """uvicorn's own would wait for ever for the end of a request."""
+    """An HTTP connection with deadlines. uvicorn's own would wait forever for the end of a request."""
 
     shares: ClassVar[Shares]
     """The open connections by address, so that one caller cannot take them all."""
@@ -88,7 +88,7 @@ class _Connection(H11Protocol):
 
 class _Server(uvicorn.Server):
     def capture_signals(self) -> Any:
-        """They belong to the command."""
+        """Leave signals to the command that runs the server."""
         return nullcontext()
 
 
@@ -99,7 +99,7 @@ async def serving(
     https: tuple[Path, Path] | None,
     connections_max: int,
 ) -> AsyncIterator[None]:
-    """Until the block is left; open requests are answered first. Raises CommandFailed."""
+    """Serve for the duration of the block, and then finish the open requests. Raises CommandFailed."""
     config = uvicorn.Config(
         application,
         http=type("Connection", (_Connection,), {"shares": Shares(connections_max)}),

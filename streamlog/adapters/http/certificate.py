@@ -1,4 +1,4 @@
-"""The certificate of an HTTPS server, which is reloaded while the server runs."""
+"""Holds the certificate of an HTTPS server, and reloads it while the server runs."""
 
 from __future__ import annotations
 

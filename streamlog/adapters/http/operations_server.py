@@ -1,15 +1,16 @@
-"""Answers operators over HTTP on threads of its own, so that a loop which hangs shows as such.
+"""Serves a node's health and metrics over HTTP, on threads that keep working if the event loop
+hangs.
 
-A thread takes a request, asks the event loop for the answer, and waits for it a bounded time; a
-loop that does not answer is told as 503 with the reason, which is what a liveness probe is for.
+A thread reads a request, asks the event loop for the answer, and waits for a limited time. If the
+loop does not answer, the thread responds with 503 and the reason, so a liveness probe fails.
 
-Bounds: CONNECTIONS_MAX connections at a time (more are closed at once), REQUEST_BYTES_MAX bytes of
-a request, REQUEST_SECONDS for it to arrive and LOOP_SECONDS for the loop to answer, and
-RESPONSE_SECONDS for the client to take the answer. A connection carries one request, so no client
-keeps a thread longer than these together, and the time for a TLS handshake.
+The server handles CONNECTIONS_MAX connections at once, and closes further ones immediately. A
+request may have REQUEST_BYTES_MAX bytes. The client has REQUEST_SECONDS to send it, the loop has
+LOOP_SECONDS to answer, and the client has RESPONSE_SECONDS to read the response. Each connection
+carries one request, so a client holds a thread for at most these times plus a TLS handshake.
 
-Rejected: a server on the event loop, which would need a parser of HTTP and could not tell of a
-loop that hangs; the one of `prometheus_client`, which has none of the bounds.
+A server on the event loop could not report a hung loop, and would need its own HTTP parser. The
+server of `prometheus_client` has none of these limits.
 """
 
 from __future__ import annotations
@@ -40,14 +41,14 @@ REQUEST_SECONDS: Final = 5.0
 LOOP_SECONDS: Final = 5.0
 RESPONSE_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.05
-"""How soon the listening thread sees that it shall end."""
+"""How often the listening thread checks whether it should stop."""
 METHODS: Final = ("GET", "HEAD")
 
 _LOG = logging.getLogger(__name__)
 
 
 class Answer(Protocol):
-    """What is told to a client."""
+    """The response to an HTTP request."""
 
     @property
     def status(self) -> int: ...
@@ -57,16 +58,18 @@ class Answer(Protocol):
 
     @property
     def body(self) -> Callable[[], bytes]:
-        """Called once, on a thread."""
+        """A function that renders the body. It is called once, on a server thread."""
         ...
 
 
 Ask = Callable[[str], Awaitable[Answer | None]]
-"""Answers a path, on the event loop; None when there is no such path."""
+"""A function that runs on the event loop and returns the answer for a path, or None if it is
+unknown.
+"""
 
 
 class OperationsServer:
-    """An HTTP server for one node; started and stopped by the owner of the loop."""
+    """The HTTP server of `operations.bind`. Start and stop it from the node's event loop."""
 
     def __init__(
         self,
@@ -76,13 +79,13 @@ class OperationsServer:
         tls: Callable[[], ListenerTls] | None = None,
         handshake_timeout_ms: float = 1_000 * REQUEST_SECONDS,
     ) -> None:
-        """Bind. Raises OSError with the errno of the bind.
+        """Bind the address. Raises OSError with the errno of the bind.
 
         Args:
-            address: host and port; port 0: one that the system chooses.
-            ask: called on the loop that runs now, for each request.
-            tls: asked at each connection; None: clear text.
-            handshake_timeout_ms: for the whole of a TLS handshake.
+            address: The host and port. For port 0, the system chooses one.
+            ask: Called on the current event loop for each request.
+            tls: Called for each connection to get the current certificates. None means clear text.
+            handshake_timeout_ms: The time limit for a whole TLS handshake.
         """
         self._server = _Server(address, ask, tls, handshake_timeout_ms)
         self._thread = threading.Thread(
@@ -91,22 +94,22 @@ class OperationsServer:
 
     @property
     def port(self) -> int:
-        """That is bound."""
+        """The port that the server is bound to."""
         return int(self._server.server_address[1])
 
     def start(self) -> None:
-        """Take requests from now on."""
+        """Start accepting requests."""
         self._thread.start()
 
     async def stop(self) -> None:
-        """Take no more; requests under way end by themselves within their bounds."""
+        """Stop accepting requests. Those in progress finish within their time limits."""
         if self._thread.is_alive():
             await asyncio.to_thread(self._server.shutdown)
         self._server.server_close()
 
 
 class _Server(socketserver.ThreadingMixIn, HTTPServer):
-    """Invariant: at most CONNECTIONS_MAX handlers run."""
+    """A threaded HTTP server that runs at most CONNECTIONS_MAX handlers at once."""
 
     daemon_threads = True
     block_on_close = False
@@ -127,7 +130,7 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
         super().__init__(address, _Handler)
 
     def server_bind(self) -> None:
-        # HTTPServer's own would look its name up, and a resolver may take its time.
+        # HTTPServer.server_bind would look up the host's name, which can be slow.
         socketserver.TCPServer.server_bind(self)
         self.server_name, self.server_port = str(self.server_address[0]), self.server_address[1]
 
@@ -136,7 +139,7 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
             return super().get_request()
         except OSError as error:
             if error.errno in OUT_OF_DESCRIPTORS:
-                time.sleep(POLL_SECONDS)  # The client waits on, and would be taken for new at once.
+                time.sleep(POLL_SECONDS)  # The client stays queued, so retrying would spin.
             raise
 
     def process_request(self, request: Any, client_address: Any) -> None:
@@ -175,11 +178,11 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         del request
-        # Clients that go away in the middle are no matter of the node's.
+        # A client that disconnects during a request is not a problem of the node.
         _LOG.debug("operations_client_lost", exc_info=True, extra={"peer": client_address[0]})
 
     def answer(self, path: str) -> tuple[int, str, bytes] | None:
-        """Ask the loop, for at most LOOP_SECONDS."""
+        """Ask the event loop for the response, and wait at most LOOP_SECONDS."""
         abandoned = threading.Event()
         asking = _asking(self.ask, path, abandoned)
         try:
@@ -202,12 +205,12 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
 
 
 async def _asking(ask: Ask, path: str, abandoned: threading.Event) -> Answer | None:
-    """A loop that hung must not begin its new life with all the probes that it missed."""
+    """Answer unless the request has timed out, so that a recovered loop skips the probes it missed."""
     return None if abandoned.is_set() else await ask(path)
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """One connection, one request."""
+    """Handles one connection, which carries one request."""
 
     server: _Server
     protocol_version = "HTTP/1.0"
@@ -220,13 +223,13 @@ class _Handler(BaseHTTPRequestHandler):
 
     def finish(self) -> None:
         super().finish()
-        # A body that nobody read would make the kernel reset the connection, answer and all.
+        # An unread body would make the kernel reset the connection and lose the response.
         self.connection.setblocking(False)
         with contextlib.suppress(OSError):
             self.connection.recv(REQUEST_BYTES_MAX)
 
     def parse_request(self) -> bool:
-        """Also refuses methods, those that do not exist included, in the same way."""
+        """Parse the request, and respond with 405 to any method other than GET and HEAD."""
         if not super().parse_request():
             return False
         if self.command not in METHODS:
@@ -240,7 +243,6 @@ class _Handler(BaseHTTPRequestHandler):
         return True
 
     def do_GET(self) -> None:
-        """Answer."""
         path = self.path.partition("?")[0]
         answer = self.server.answer(path)
         if answer is None:
@@ -265,15 +267,15 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(body)
 
     def version_string(self) -> str:
-        """Says no more than it must."""
+        """Name the server without revealing any version."""
         return "streamlog"
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - as it is inherited
-        """Probes come every second; nothing of them belongs into the log."""
+        """Log nothing, because probes arrive every second."""
 
 
 class _BoundedInput(io.RawIOBase):
-    """Bytes of a socket, up to a moment and a number."""
+    """Reads from a socket until a deadline, and at most REQUEST_BYTES_MAX bytes."""
 
     def __init__(self, connection: socket.socket, deadline: float) -> None:
         self._connection, self._deadline = connection, deadline

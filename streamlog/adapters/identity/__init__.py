@@ -1,1 +1,1 @@
-"""What access control needs from outside: the OpenID provider's keys and the audit file."""
+"""Does the I/O that access control needs: it fetches OpenID keys and writes the audit file."""

@@ -1,4 +1,6 @@
-"""The real `AccessPorts` of a node: the first admin's password, the audit file, the OpenID provider."""
+"""Builds a node's `AccessPorts` from the admin password file, the audit file and the OpenID
+provider.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +26,11 @@ _LOG = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
-    """From before a node's start, when the loop may still be blocked, to after its stop.
+    """Provide the ports. Entering blocks the loop, so enter before the node starts and exit after
+    it stops.
 
     Raises:
-        StreamlogError: INVALID_CONFIG, with the setting and what is wrong with its file.
+        StreamlogError: INVALID_CONFIG, which names the setting and the problem with its file.
     """
     secret_files = (config.admin_password_file, config.peer_key_file, config.tls_key_file)
     if config.authentication != "off" or any(secret_files):
@@ -54,8 +57,11 @@ async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
 
 
 def _forbid_core_dumps() -> None:
-    """Linux ignores the limit where dumps go to a program; the filter leaves the memory out of those.
-    PR_SET_DUMPABLE would lock profilers out, too."""
+    """Keep the process's secrets out of core dumps.
+
+    Linux ignores RLIMIT_CORE if dumps are piped to a program, so the filter excludes the memory
+    too. PR_SET_DUMPABLE is not used, because it would also lock out profilers.
+    """
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(OSError):
         Path("/proc/self/coredump_filter").write_bytes(b"0")

@@ -1,13 +1,15 @@
-"""The audit log: a line of JSON for each event, written by a thread of its own.
+"""Writes the audit log on its own thread, with one line of JSON per event.
 
-A node serves on when the file can not be written. Events are then dropped and counted; the count goes
-into the node's log, and into the file once that takes lines again. Lines are whole, or not there.
+If the file cannot be written, the node keeps serving, and events are dropped and counted. The count
+is reported in the node's log, and in the audit file once it is writable again. A line is written
+completely or not at all.
 
-At FILE_BYTES_MAX the file becomes NAME.1, and OLD_FILES such are kept. When somebody else renames,
-deletes or truncates it (logrotate), writing goes on under its name. A pipe or /dev/stdout works, too.
+At FILE_BYTES_MAX the file is renamed to NAME.1, and OLD_FILES old files are kept. If another
+program such as logrotate renames, deletes or truncates the file, writing continues under the
+original name. A pipe or /dev/stdout works too.
 
-Rejected: the handlers of `logging`. None both rotates and follows a rotation, and on a full disk they
-leave half a line.
+The handlers of `logging` are not used. None of them both rotates and follows an external rotation,
+and they leave partial lines on a full disk.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ EVENTS_WAITING_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 100 << 20
 OLD_FILES: Final = 9
 WRITE_INTERVAL_S: Final = 0.2
-"""Events of this time share one write and fsync; a crash loses them."""
+"""Events within this interval share one write and fsync, and a crash may lose them."""
 WARNING_INTERVAL_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 5.0
 
@@ -38,10 +40,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class AuditFile:
-    """Of one node. Each counter is raised by one thread only."""
+    """Queues a node's audit events and writes them to a file. Each counter has one writing thread."""
 
     def __init__(self, path: Path) -> None:
-        """Opens the file, which blocks. Raises OSError."""
+        """Open the file, which blocks, and start the thread. Raises OSError."""
         self._path = path
         self._file = _open(path)
         self._waiting: queue.Queue[Mapping[str, object]] = queue.Queue(EVENTS_WAITING_MAX)
@@ -52,7 +54,7 @@ class AuditFile:
         self._thread.start()
 
     def write(self, event: Mapping[str, object]) -> None:
-        """`AccessPorts.audit`."""
+        """Queue an event, or drop it if the queue is full. This implements `AccessPorts.audit`."""
         try:
             self._waiting.put_nowait(event)
         except queue.Full:
@@ -60,7 +62,7 @@ class AuditFile:
             self._warn("events come faster than the file takes them")
 
     def close(self) -> None:
-        """Write what waits; blocks for at most STOP_TIMEOUT_S."""
+        """Write the queued events and stop. This blocks for at most STOP_TIMEOUT_S."""
         self._closing.set()
         self._thread.join(STOP_TIMEOUT_S)
         if self._thread.is_alive() or self._dropped > self._reported_in_file:
@@ -114,7 +116,9 @@ class AuditFile:
             raise
 
     def _rotate(self, coming_bytes: int) -> None:
-        """Afterwards the open file is that of the name, and has room."""
+        """Rotate the file if `coming_bytes` would not fit, and reopen it if its path now names
+        another.
+        """
         path = self._path
         # A link, such as /dev/stdout, is not ours to rename.
         is_own = path.is_file() and not path.is_symlink()
@@ -129,7 +133,7 @@ class AuditFile:
 
 
 def _open(path: Path) -> BinaryIO:
-    # A pipe that nobody reads shall fail, not keep the node from starting.
+    # A pipe without a reader must fail instead of blocking the node's start.
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o600)
     os.set_blocking(descriptor, True)
     return os.fdopen(descriptor, "wb", buffering=0)

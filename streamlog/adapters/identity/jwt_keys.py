@@ -1,8 +1,8 @@
-"""The signing keys of an OpenID provider, and the verification of a JWT by them; no I/O, no clock.
+"""Parses an OpenID provider's signing keys, and verifies JWTs with them. It uses no I/O or clock.
 
-PyJWT checks signature, issuer and audience. The key decides the algorithm, so a token can choose neither
-`none` nor an HMAC by the public key (RFC 8725 §2.1), and keys or URLs in its header are never used.
-Refusals repeat nothing of a token, which PyJWT's own messages do.
+PyJWT checks the signature, issuer and audience. The key determines the algorithm, so a token cannot
+choose `none` or an HMAC with the public key (RFC 8725 §2.1). Keys and URLs in a token's header are
+never used. PyJWT's own messages quote the token, so they are replaced.
 """
 
 from __future__ import annotations
@@ -27,31 +27,31 @@ ALGORITHMS: Final = {
     "P-521": ("ES512",),
     "Ed25519": ("EdDSA",),
 }
-"""By the curve or the type of the key."""
+"""The allowed algorithms, by the key's curve or type."""
 RSA_BITS: Final = range(2_048, 8_193)
 KEYS_MAX: Final = 100
 LEEWAY_MS: Final = 30_000
 USER_CHARACTERS_MAX: Final = 250
 SECONDS_MAX: Final = 253_402_300_800
-"""The year 10000."""
+"""The limit on times in claims, which is the start of the year 10000."""
 
 _ALLOWED: Final = tuple(name for names in ALGORITHMS.values() for name in names)
 _SCOPE_CLAIMS: Final = ("scope", "scp")
 """These claims are one string of names that are separated by spaces (RFC 8693 §4.2)."""
 _COMPACT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
 _MALFORMED: Final = (jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError)
-"""What PyJWT raises about JSON of any shape."""
+"""The exceptions that PyJWT may raise for JSON of an unexpected shape."""
 
 Keys = Mapping[tuple[str | None, str], jwt.PyJWK]
-"""By key id and algorithm."""
+"""Signing keys, by key id and algorithm."""
 
 
 class UnknownKey(TokenRefused):
-    """The provider may have published it meanwhile."""
+    """The token names an unknown key. The provider may have published it since the last fetch."""
 
 
 def json_object(document: bytes) -> dict[str, Any]:
-    """Raises ValueError."""
+    """Parse a JSON object. Raises ValueError for anything else."""
     with suppress(ValueError, RecursionError):
         if isinstance(content := json.loads(document), dict):
             return content
@@ -59,13 +59,13 @@ def json_object(document: bytes) -> dict[str, Any]:
 
 
 def parse_keys(document: bytes) -> Keys:
-    """The usable keys of a JWK set; others are left out (RFC 7517 §5). Raises ValueError."""
+    """Return the usable keys of a JWK set, and ignore the others (RFC 7517 §5). Raises ValueError."""
     listed = json_object(document).get("keys")
     if not isinstance(listed, list) or len(listed) > KEYS_MAX:
         raise ValueError(f"the answer is not a JWK set of at most {KEYS_MAX} keys")
     keys: dict[tuple[str | None, str], jwt.PyJWK] = {}
     for each in listed:
-        # With "d" the private key is published, and anybody can sign.
+        # A key with "d" has its private part published, so anybody could sign with it.
         if not isinstance(each, dict) or each.get("use", "sig") != "sig" or "d" in each:
             continue
         with suppress(*_MALFORMED):
@@ -80,15 +80,18 @@ def parse_keys(document: bytes) -> Keys:
 
 
 class JwtVerifier:
-    """By the settings oidc.*; it trusts no key at first."""
+    """Verifies JWTs according to the oidc.* settings. It trusts no key until `trust` is called."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self.keys: Keys = {}
 
     def trust(self, keys: Keys) -> None:
-        """These and no others. A key that stays remains the same object, which is what tokens
-        that were verified by it look for."""
+        """Replace the trusted keys.
+
+        An unchanged key stays the same object, because verified tokens check by identity that their
+        key is still trusted.
+        """
         old = self.keys
         self.keys = {
             name: old[name] if name in old and old[name].key == key.key else key
@@ -96,7 +99,9 @@ class JwtVerifier:
         }
 
     def verify(self, token: str, now_ms: int) -> Claims:
-        """Raises TokenRefused, and nothing else."""
+        """Verify the token and return its claims. The only exception that it raises is
+        TokenRefused.
+        """
         name = _key_name(token)
         if (key := self.keys.get(name)) is None:
             raise UnknownKey(f"{self._config.oidc_issuer} does not publish the token's key")
@@ -160,7 +165,9 @@ def _time_ms(claims: Mapping[str, Any], name: str) -> int:
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> object:
-    """That of this name; else dots lead into objects, as in Keycloak's realm_access.roles."""
+    """Return the claim with this name, or else follow its dots, as in Keycloak's
+    realm_access.roles.
+    """
     found: object = claims
     for part in [name] if name in claims else name.split("."):
         found = found.get(part) if isinstance(found, dict) else None
@@ -179,7 +186,7 @@ def _user(claims: Mapping[str, Any], name: str) -> str:
             f"the claim {name} (oidc.user.claim) is not 1 to {USER_CHARACTERS_MAX} printable"
             " characters without spaces"
         )
-    # At many providers users may enter any address.
+    # Many providers let users enter any e-mail address.
     if name == "email" and claims.get("email_verified", True) not in (True, "true"):
         raise TokenRefused("the provider has not verified the claim email")
     return user
@@ -193,5 +200,5 @@ def _roles(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
     roles = found if isinstance(found, list) else [found]
     if not all(isinstance(role, str) for role in roles):
         raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
-    # No ACL names the others, and a lone surrogate among them would not go into a response.
+    # No ACL can name an invalid role, and a lone surrogate could not be encoded in a response.
     return tuple(filter(is_role_name, roles))

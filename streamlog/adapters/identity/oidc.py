@@ -1,11 +1,12 @@
-"""Keeps the keys of the OpenID provider up to date, for the verifier of `jwt_keys.py`.
+"""Fetches the OpenID provider's signing keys, and keeps them current for `jwt_keys`.
 
-They are fetched every REFRESH_S, and when a token names an unknown key, but for that at most every
-ASK_AGAIN_S. While the provider fails, the last good keys hold for KEEP_S. A token of a known key never
-waits for the provider, and neither does the start of a node.
+The keys are fetched every REFRESH_S. A token with an unknown key triggers an extra fetch, at most
+once per ASK_AGAIN_S. While the provider is unavailable, the last good keys stay valid for KEEP_S.
+Neither a node's start nor a token with a known key ever waits for the provider.
 
-Rejected: PyJWT's `PyJWKClient`, which forgets the keys while the provider is down; urllib on a thread,
-whose timeout is for each read, so that a slow server keeps the thread, and the node from stopping.
+PyJWT's `PyJWKClient` is not used, because it forgets the keys while the provider is down. urllib on
+a thread is not used, because its timeout applies per read, so a slow server could hold the thread
+and keep the node from stopping.
 """
 
 from __future__ import annotations
@@ -39,11 +40,11 @@ from streamlog.model.settings.security import is_protected_url
 
 REFRESH_S: Final = 300.0
 RETRY_S: Final = 1.0
-"""After a failure; doubled with each further one, up to ASK_AGAIN_S."""
+"""The pause after a failed fetch. It doubles with each further failure, up to ASK_AGAIN_S."""
 ASK_AGAIN_S: Final = 30.0
 KEEP_S: Final = 86_400.0
 FETCH_S: Final = 10.0
-"""For one document, from the look-up of the name to the last byte."""
+"""The time limit for fetching one document, from the DNS lookup to the last byte."""
 TOKEN_WAIT_S: Final = 2.0
 RESPONSE_BYTES_MAX: Final = 1 << 20
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
@@ -52,10 +53,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class OidcProvider:
-    """As one node knows it."""
+    """A node's view of the OpenID provider, which fetches its keys and verifies its tokens."""
 
     def __init__(self, config: NodeConfig) -> None:
-        """Reads the CAs, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
+        """Read the CAs, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
         self._config = config
         if config.oidc_ca_file:
             read_file("oidc.ca.file", config.oidc_ca_file)  # It names a cause such as UTF-16.
@@ -66,12 +67,12 @@ class OidcProvider:
             raise unusable("oidc.ca.file", config.oidc_ca_file, why) from error
         self._verifier = JwtVerifier(config)
         self._failure = ""
-        """Of the last attempt."""
+        """Why the last fetch failed, or "" if it succeeded."""
         self._asked_s = self._fetched_s = -math.inf
         self._wanted, self._attempted = asyncio.Event(), asyncio.Event()
 
     async def verify(self, token: str, now_ms: int) -> Claims:
-        """`AccessPorts.verify_jwt`."""
+        """Verify a token, and refetch the keys if its key is unknown (`AccessPorts.verify_jwt`)."""
         with suppress(UnknownKey):
             return self._verifier.verify(token, now_ms)
         if self._attempted.is_set() and time.monotonic() - self._asked_s >= ASK_AGAIN_S:
@@ -85,7 +86,7 @@ class OidcProvider:
         return self._verifier.verify(token, now_ms)
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Keep the keys current until cancelled."""
         retry_s = RETRY_S
         while True:
             self._attempted.clear()
@@ -105,7 +106,7 @@ class OidcProvider:
             keys = await asyncio.to_thread(parse_keys, await _get(url, tls))
         except TimeoutError:
             self._failed(url, f"no complete answer within {FETCH_S:g} s")
-        except Exception as error:  # Whatever it is, keys must go on being fetched, and expire.
+        except Exception as error:  # Fetching and expiry must continue after any error.
             self._failed(url, str(error) or type(error).__name__)
         else:
             self._fetched(url, keys)
@@ -129,7 +130,7 @@ class OidcProvider:
         )
 
     def _tls(self) -> ssl.SSLContext:
-        """Made for each fetch, so that a renewed CA is used."""
+        """Create a TLS context. Each fetch gets a new one, so that it picks up a renewed CA."""
         return ssl.create_default_context(cafile=self._config.oidc_ca_file or None)
 
 
@@ -141,7 +142,10 @@ async def _happens(event: asyncio.Event, within_s: float) -> bool:
 
 
 def _keys_url(discovery: bytes, issuer: str) -> str:
-    """By OpenID Connect Discovery 1.0 §4.3. Raises ValueError."""
+    """Return the keys' URL from a discovery document (OpenID Connect Discovery 1.0 §4.3).
+
+    Raises ValueError if the document names another issuer, or the URL is not protected by TLS.
+    """
     content = json_object(discovery)
     if (named := content.get("issuer")) != issuer:
         raise ValueError(f"oidc.issuer is {issuer!r}, but the provider calls itself {named!r}")
@@ -152,7 +156,7 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
 
 
 async def _get(url: str, tls: ssl.SSLContext) -> bytes:
-    """Raises OSError, ValueError."""
+    """Return the body of an HTTP GET. Raises OSError or ValueError."""
     parts = urlsplit(url)
     port, context = (HTTPS_PORT, tls) if parts.scheme == "https" else (HTTP_PORT, None)
     target = f"{parts.path or '/'}?{parts.query}".removesuffix("?")

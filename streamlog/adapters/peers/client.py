@@ -1,10 +1,11 @@
-"""How a node calls another one: a TCP connection for each call, to the port that is for nodes.
+"""Calls another node, with a new TCP connection to its peer port for each call.
 
-Which port that is (`peer_endpoints`) is asked again after a connection failed: a node that was
-started again may have another one.
+`endpoints` discovers the peer port. It is discovered again after a connection fails, because a
+restarted node may have chosen another port.
 
-Invariant: whether a connection has TLS follows from peer.tls and from what the other node offers,
-never from a failure; and with TLS no byte of a call leaves before the other node is known.
+Invariant: peer.tls and the other node's offer alone decide whether a connection uses TLS, so a
+failure never causes a fallback to clear text. With TLS, no byte of a call is sent before the other
+node is identified.
 """
 
 from __future__ import annotations
@@ -39,14 +40,14 @@ from streamlog.adapters.tls.certificates import PeerTls, reason_of
 
 CONNECT_TIMEOUT_MS: Final = 1_000
 TURN_TIMEOUT_MS: Final = 10_000
-"""With TLS, for a connection and the wait behind others (`Endpoints.turns`)."""
+"""The time limit for opening a TLS connection, including the wait for `Endpoints.turns`."""
 _GIVEN_UP: Final = "the call was given up here"
 
 _LOG = logging.getLogger(__name__)
 
 
 class ClientConnection(PeerConnection):
-    """`replication.ports.ClientStream` on a connection of its own."""
+    """Implements `replication.ports.ClientStream` on a connection of its own."""
 
     _GONE = "the server has ended the call"
 
@@ -58,7 +59,7 @@ class ClientConnection(PeerConnection):
         message_bytes_max: int,
         verify: Callable[[ClientConnection, asyncio.BaseTransport], None] | None = None,
     ) -> None:
-        """`verify`, with TLS: raises CallFailed unless the other end is who it shall be."""
+        """Prepare a call. With TLS, `verify` must raise CallFailed if the wrong node answers."""
         super().__init__(message_bytes_max)
         self._verify = verify
         self._address = address
@@ -68,11 +69,11 @@ class ClientConnection(PeerConnection):
 
     @property
     def broken(self) -> bool:
-        """It failed, and not because the peer ended the call."""
+        """Whether the connection failed for a reason other than the peer ending the call."""
         return self._failure is not None and not self._no_more
 
     async def send(self, message: bytes) -> None:
-        """As the port says. A cancelled send gives the whole call up."""
+        """Send a message. Cancelling the send cancels the whole call."""
         invariant(not self._half_closed, "a message after the half-close", method=self._method)
         try:
             await super().send(message)
@@ -81,7 +82,7 @@ class ClientConnection(PeerConnection):
             raise
 
     async def receive(self) -> bytes | None:
-        """As the port says. A cancelled receive gives the whole call up."""
+        """Receive a message. Cancelling the receive cancels the whole call."""
         try:
             return await super().receive()
         except asyncio.CancelledError:
@@ -143,7 +144,7 @@ class ClientConnection(PeerConnection):
         if not self._no_more:
             reason = str(error) if error is not None else "it was closed"
             if self._verify is not None and self._preface == b"":
-                # In TLS 1.3 a client's handshake is over before its certificate is judged.
+                # In TLS 1.3 a client's handshake ends before its certificate is verified.
                 reason += "; if it refuses this certificate, its log says why (peer_tls_refused)"
             self._fail(
                 CallFailed(
@@ -153,7 +154,7 @@ class ClientConnection(PeerConnection):
 
 
 class PeerClientStream:
-    """`replication.ports.ClientStream` that connects first."""
+    """Implements a `replication.ports.ClientStream` that connects in the background."""
 
     def __init__(self, channel: PeerChannel, method: str) -> None:
         self._channel = channel
@@ -161,7 +162,7 @@ class PeerClientStream:
         self._call: ClientConnection | None = None
         self._failure: CallFailed | None = None
         self.opening = asyncio.get_running_loop().create_task(self._open())
-        """Owned by the channel."""
+        """The task that opens the connection. The channel owns it."""
 
     async def send(self, message: bytes) -> None:
         call = self._call if self._call is not None else await self._opened()
@@ -194,7 +195,7 @@ class PeerClientStream:
             self._call = call
 
     async def _opened(self) -> ClientConnection:
-        """The call. Raises CallFailed."""
+        """Wait for the connection to open, and return it. Raises CallFailed."""
         if self._call is None and self._failure is None:
             try:
                 await asyncio.wait([self.opening])
@@ -210,7 +211,7 @@ class PeerClientStream:
 
 
 class PeerChannel:
-    """`replication.ports.Channel`."""
+    """Implements `replication.ports.Channel` for the calls to one node."""
 
     def __init__(
         self,
@@ -220,17 +221,19 @@ class PeerChannel:
         trust: PeerTrust,
         node_id: int | None,
     ) -> None:
-        """`node_id`: whose certificate must be there; None: that of any node."""
+        """Prepare the channel. With TLS, only node `node_id` is accepted, or any node if it is
+        None.
+        """
         self._address, self._trust, self._node_id = address, trust, node_id
         self._frame_bytes_max = message_bytes_max + MESSAGE_SLACK_BYTES
         self._endpoints = endpoints
         self._streams: dict[PeerClientStream, None] = {}
-        """Those that are opening."""
+        """The streams that are still connecting."""
         self._connections: dict[ClientConnection, None] = {}
         self._open = True
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        """A stream of one message each way."""
+        """Make a unary call, as a stream with one message in each direction."""
         stream = self.stream(method)
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
@@ -270,7 +273,7 @@ class PeerChannel:
             await asyncio.wait([connection.closed for connection in connections])
 
     async def open(self, method: str) -> ClientConnection:
-        """A connection for the call. Raises CallFailed."""
+        """Open a connection for one call. Raises CallFailed."""
         if self._trust.tls is None:
             return await self._reach(method)
         turns = self._endpoints.turns(self._address, self._node_id)
@@ -283,16 +286,16 @@ class PeerChannel:
 
     async def _reach(self, method: str) -> ClientConnection:
         if any(connection.broken for connection in self._connections):
-            # Whoever was told may be here before the connection is gone.
+            # A caller that saw the failure may retry before that connection has closed.
             self._endpoints.forget(self._address)
         known = self._endpoints.known.get(self._address)
         if known is not None:
-            with suppress(OSError):  # it may be from before a restart of the node
+            with suppress(OSError):  # The node may have restarted on another port.
                 return await self._connect(known, method)
         try:
             endpoint = await self._endpoints.find(self._address, CONNECT_TIMEOUT_MS)
         except CallFailed:
-            # Strangers who fill its port for clients must not cut it off from the other nodes.
+            # Try the last endpoint, so that a flooded client port cannot isolate the node.
             last = self._endpoints.last.get(self._address)
             if known is None and last is not None and last.tls:
                 with suppress(OSError):
@@ -320,7 +323,7 @@ class PeerChannel:
             ) from error
 
     async def _connect(self, endpoint: pb.PeerEndpointResponse, method: str) -> ClientConnection:
-        """Raises OSError, CallFailed; then the endpoint is forgotten."""
+        """Connect to the endpoint. On failure, forget the endpoint and raise OSError or CallFailed."""
         tls = self._tls_for(endpoint)
         verify = None if tls is None else partial(self._verify, tls)
         host, _ = split_address(self._address)
@@ -341,7 +344,9 @@ class PeerChannel:
         return connection
 
     def _tls_for(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
-        """Raises CallFailed when the two nodes have no way in common."""
+        """Return the TLS to use, or None. Raises CallFailed if the nodes' peer.tls settings
+        conflict.
+        """
         if self._trust.required and not endpoint.tls:
             raise self._endpoints.refused(self._address, "peer.tls is off there and required here")
         if self._trust.tls is None and endpoint.tls_required:

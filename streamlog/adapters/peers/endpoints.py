@@ -1,8 +1,8 @@
-"""Where another node takes the calls of nodes: its `bind` tells (`PeerEndpoint`), to anybody.
+"""Discovers another node's peer port, by calling `PeerEndpoint` at its `bind` address.
 
-While a cluster is being closed that address speaks clear text on some nodes and TLS on others, so
-both are tried. Nothing rests on the answer once peer.tls is required: the question holds no secret,
-and whoever listens at the port that is told must show a node's certificate.
+That call needs no login. While a cluster is being secured, `bind` uses clear text on some nodes and
+TLS on others, so both are tried. Once peer.tls is required, the answer need not be trusted: the
+request holds no secret, and the listener at the reported port must present a node's certificate.
 """
 
 from __future__ import annotations
@@ -26,33 +26,38 @@ from streamlog.model.settings.address import PORT_MAX
 SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
 ENDPOINT: Final = "PeerEndpoint"
 ENDPOINTS_MAX: Final = 1_000
-"""Remembered; with more, all are asked for again."""
+"""The most endpoints that are cached. At the limit, the cache is cleared."""
 OPENING_MAX: Final = 8
-"""Connections with TLS that are made at a time: of hundreds at once all would time out."""
+"""The most TLS connections that are opened to a node at once. Hundreds at once would all time out.
+"""
 _BAD_CERTIFICATE: Final = ("certificate_verify_failed", "verification", "not in peer certificate")
-"""Words of gRPC, which has no status for it."""
+"""The phrases by which gRPC reports a bad certificate, since it has no status code for that."""
 
 _LOG = logging.getLogger(__name__)
 Value = TypeVar("Value")
 
 
 class Endpoints:
-    """One for all channels of a network. Everything is by the address for clients."""
+    """Caches peer endpoints by the nodes' client addresses. All channels of a network share it."""
 
     def __init__(self, certificates: Certificates, *, tls_first: bool) -> None:
-        """`tls_first`: what a `bind` is expected to speak that has not answered yet."""
+        """Start with an empty cache. `tls_first` says whether to try TLS first at an unknown
+        address.
+        """
         self._certificates, self._tls_first = certificates, tls_first
         self.known: dict[str, pb.PeerEndpointResponse] = {}
         self.last: dict[str, pb.PeerEndpointResponse] = {}
-        """Also those that are in doubt."""
+        """The last known endpoints, including those that `forget` has removed from `known`."""
         self._speaks_tls: dict[str, bool] = {}
         self._unreachable: dict[str, int] = {}
-        """Ports that no connection led to; the node is told when it is asked next."""
+        """The peer ports that could not be reached. Each node is notified in the next request to
+        it.
+        """
         self._turns = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
         self._log_limit = LogLimit(time.monotonic)
 
     async def find(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
-        """Ask the node. Raises CallFailed."""
+        """Ask the node for its endpoint, and cache it. Raises CallFailed."""
         request = pb.PeerEndpointRequest(unreachable_port=self._unreachable.pop(address, 0))
         answer = await self._ask(address, request.SerializeToString(), timeout_ms)
         try:
@@ -70,19 +75,22 @@ class Endpoints:
         return endpoint
 
     def turns(self, address: str, node_id: int | None) -> asyncio.Semaphore:
-        """To connect. Raft names the node, and so does not wait behind calls made for clients."""
+        """Return the semaphore that limits concurrent connection attempts.
+
+        Raft's calls name a node id, so they do not wait behind calls that are made for clients.
+        """
         return self._turns.setdefault((address, node_id), asyncio.Semaphore(OPENING_MAX))
 
     def forget(self, address: str) -> None:
-        """It may be another one by now."""
+        """Drop the cached endpoint, because it may have changed."""
         self.known.pop(address, None)
 
     def unreachable(self, address: str, port: int) -> None:
-        """No connection led there."""
+        """Record that the node's peer port could not be reached."""
         _remember(self._unreachable, address, port)
 
     def refused(self, address: str, reason: str) -> CallFailed:
-        """Tell the operator that TLS stands between this node and that one; the caller's error."""
+        """Log that TLS prevents a connection to the node, and return the error for the caller."""
         self.forget(address)
         if self._log_limit.allows(address, reason):
             _LOG.warning("peer_tls_refused", extra={"peer": address, "reason": reason})
@@ -100,7 +108,7 @@ class Endpoints:
                 if failure.code is not StatusCode.UNAVAILABLE:
                     raise
                 if own is None and "Connection refused" in failure.message:
-                    raise  # an open node does not load the public CAs for one that is down
+                    raise  # The node is down, so do not load the public CAs to try TLS.
                 failures.append(failure)
             else:
                 _remember(self._speaks_tls, address, tls)

@@ -1,14 +1,14 @@
-"""Bytes of a connection between two nodes: one connection carries one call.
+"""Encodes and decodes the bytes of a connection between two nodes, which carries one call.
 
-The whole protocol, bounds and ends included, is in docs/internals/peer-streams.md.
+docs/internals/peer-streams.md specifies the whole protocol, including its limits.
 
-Integers are little-endian. Each side begins with a preface, then come frames.
+Integers are little-endian. Each side sends a preface, followed by frames.
 
 | preface | bytes | what |
 |---|---|---|
 | both | 8 | magic `0x89 "SLPEER" 0x0A` |
 | both | 1 | version (2) |
-| client only | 8 | listener id, as `PeerEndpoint` told it |
+| client only | 8 | listener id, as `PeerEndpoint` reported it |
 | client only | 1 + n | length of the method, 1 to 255; the method, ASCII, "/package.Service/Method" |
 
 | frame | bytes | what |
@@ -23,12 +23,12 @@ Integers are little-endian. Each side begins with a preface, then come frames.
 | HALF_CLOSE | client | empty: no more messages come |
 | END | server | u8 google.rpc.Code, u16 length of the message, the message in UTF-8, details |
 
-The server answers the client's preface with its own. A client gives a call up by closing the
-connection without HALF_CLOSE; a connection that closes without END broke. Nothing is checksummed
-here: TCP covers the way, and entries carry checksums of their own, end to end. Nothing survives a
-crash.
+The server answers the client's preface with its own. A client cancels a call by closing the
+connection without HALF_CLOSE. A connection that closes without END is broken. Frames have no
+checksum, because TCP has one and log entries carry their own from end to end. The protocol keeps
+no durable state.
 
-Invariant: what waits for the rest of its frame is at most one frame of the allowed length.
+Invariant: a reader buffers at most one incomplete frame, which is within the size limit.
 """
 
 from __future__ import annotations
@@ -44,27 +44,26 @@ _MAGIC = b"\x89SLPEER\n"
 SERVER_PREFACE = _MAGIC + bytes([VERSION])
 METHOD_BYTES_MAX = 255
 MESSAGE_CHARACTERS_MAX = 2_000
-"""Of a status; what is longer is cut."""
+"""The length at which a status message is truncated."""
 DETAILS_BYTES_MAX = 6_000
-"""Of a status; longer ones are left out, as over gRPC."""
+"""The size above which status details are omitted, as they are over gRPC."""
 _LISTENER = struct.Struct("<Q")
 _FRAME = struct.Struct("<IB")
 _STATUS = struct.Struct("<BH")
 _END_BYTES_MAX = _STATUS.size + 4 * MESSAGE_CHARACTERS_MAX + DETAILS_BYTES_MAX
 _GATHER_BELOW_BYTES = 4 << 10
-"""Chunks below this size are gathered, so that a frame that trickles in costs no object a byte."""
+"""Smaller chunks are merged, so that a frame that arrives slowly does not cost an object per byte.
+"""
 
 
 class FrameType(IntEnum):
-    """What a frame says."""
-
     MESSAGE = 1
     HALF_CLOSE = 2
     END = 3
 
 
 class MalformedStream(Exception):
-    """The bytes are not those of a peer that speaks this protocol."""
+    """The received bytes violate the protocol."""
 
 
 class MessageTooLarge(MalformedStream):
@@ -76,7 +75,7 @@ class MessageTooLarge(MalformedStream):
 
 
 def client_preface(listener_id: int, method: str) -> bytes:
-    """What the client says first; `method` is 1 to 255 ASCII characters."""
+    """Return the bytes that a client sends first. `method` has 1 to 255 ASCII characters."""
     name = method.encode("ascii")
     if not 1 <= len(name) <= METHOD_BYTES_MAX:
         raise ValueError(f"method of {len(name)} bytes: 1 to {METHOD_BYTES_MAX} are allowed")
@@ -84,7 +83,10 @@ def client_preface(listener_id: int, method: str) -> bytes:
 
 
 def read_client_preface(data: bytes) -> tuple[int, str, int] | None:
-    """Listener id, method, and bytes it took; None when more must come. Raises MalformedStream."""
+    """Return the listener id, the method and the preface's size, or None if it is incomplete.
+
+    Raises MalformedStream.
+    """
     start = read_server_preface(data)
     if start is None or len(data) <= start + _LISTENER.size:
         return None
@@ -100,7 +102,7 @@ def read_client_preface(data: bytes) -> tuple[int, str, int] | None:
 
 
 def read_server_preface(data: bytes) -> int | None:
-    """Bytes it took; None when more must come. Raises MalformedStream."""
+    """Return the preface's size, or None if it is incomplete. Raises MalformedStream."""
     if not data.startswith(_MAGIC[: len(data)]):
         raise MalformedStream(f"it begins with {data[: len(_MAGIC)]!r}, not with {_MAGIC!r}")
     if len(data) < len(SERVER_PREFACE):
@@ -111,12 +113,12 @@ def read_server_preface(data: bytes) -> int | None:
 
 
 def frame_header(kind: FrameType, length: int) -> bytes:
-    """What goes before a payload of so many bytes."""
+    """Return the header for a payload of `length` bytes."""
     return _FRAME.pack(length, kind)
 
 
 def end_frame(failure: CallFailed | None) -> bytes:
-    """The whole END frame of a status; None: OK."""
+    """Return the END frame for a failure, or for success if `failure` is None."""
     if failure is None:
         payload = _STATUS.pack(StatusCode.OK, 0)
     else:
@@ -127,7 +129,7 @@ def end_frame(failure: CallFailed | None) -> bytes:
 
 
 def read_end(payload: bytes) -> CallFailed | None:
-    """The status of an END; None: OK. Raises MalformedStream."""
+    """Return the failure in an END frame, or None for success. Raises MalformedStream."""
     try:
         number, length = _STATUS.unpack_from(payload)
         code = StatusCode(number)
@@ -141,25 +143,27 @@ def read_end(payload: bytes) -> CallFailed | None:
 
 
 class FrameReader:
-    """Cuts what arrives, in chunks of any size, into frames; copies each payload once."""
+    """Splits incoming chunks of any size into frames, and copies each payload once."""
 
     def __init__(self, message_bytes_max: int) -> None:
-        """`message_bytes_max`: longest MESSAGE that is taken, in bytes."""
+        """Accept MESSAGE frames of up to `message_bytes_max` bytes."""
         self._message_bytes_max = message_bytes_max
         self._start = b""
-        """Of a header that is not whole yet."""
+        """The received part of an incomplete header."""
         self._kind = FrameType.MESSAGE
         self._chunks: list[bytes | bytearray | memoryview] = []
-        """Of the payload under way."""
+        """The received parts of an incomplete payload."""
         self._missing = 0
-        """Bytes until that payload is whole; 0: no payload is under way."""
+        """The number of bytes that the incomplete payload lacks, or 0 if there is none."""
 
     def feed(self, data: bytes) -> Iterator[tuple[FrameType, bytes]]:
-        """The frames that are whole now; to be exhausted.
+        """Yield the frames that this data completes. The caller must exhaust the iterator.
+
+        After an exception, the reader must not be used again.
 
         Raises:
-            MessageTooLarge: the next message is longer than allowed.
-            MalformedStream: the next frame is not one. After either, nothing more may be fed.
+            MessageTooLarge: The next message exceeds the limit.
+            MalformedStream: The next frame is invalid.
         """
         position, end = 0, len(data)
         if self._missing:

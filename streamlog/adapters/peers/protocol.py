@@ -1,16 +1,14 @@
-"""One direct connection: messages both ways, with flow control both ways.
+"""Implements what both ends of a connection between nodes share: messages and flow control.
 
-The loop calls in here when bytes arrived or left; nothing else runs, no thread and no task. What
-arrived and was not received yet is bounded by pausing the transport, so that the sender's kernel
-and then its `send` wait; what was sent and has not left is bounded by `send` waiting.
+The event loop calls this code when bytes arrive or leave, and it has no thread or task of its own.
+When too many messages are unread, the transport pauses, so the sender's kernel and then its `send`
+wait. When too much is unsent, `send` waits.
 
-uvloop gathers what is written in one iteration of the loop into one system call at its end, so
-messages are not gathered here.
+Messages are not batched here, because uvloop already combines the writes of one loop iteration into
+one system call. `BufferedProtocol` is not used: messages are `bytes`, so it would save no copy, and
+small frames would need more calls.
 
-Rejected: `BufferedProtocol`, which reads a large payload straight into place: messages are
-`bytes`, so it saves no copy, and small frames would need more calls.
-
-Invariant: after the call has ended, nothing waits in `send` or `receive`.
+Invariant: once the call has ended, nothing waits in `send` or `receive`.
 """
 
 from __future__ import annotations
@@ -25,28 +23,30 @@ from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.peers.frames import FrameReader, FrameType, MalformedStream, frame_header
 
 UNREAD_BYTES_MAX: Final = 1 << 20
-"""Reading pauses above so many bytes of messages that nobody received; one read comes on top."""
+"""Reading pauses when unread messages exceed this size. One more read may add to it."""
 UNREAD_MESSAGES_MAX: Final = 1_000
 UNSENT_BYTES_HIGH: Final = 512 << 10
-"""A `send` waits while more than this has not reached the kernel; one message comes on top."""
+"""`send` waits when more than this has not reached the kernel. One more message may add to it."""
 UNSENT_BYTES_LOW: Final = 128 << 10
-"""Until no more than this is left."""
+"""A waiting `send` continues when no more than this is left."""
 _JOIN_BELOW_BYTES: Final = 16 << 10
-"""A message below this size is copied behind its header; a larger one goes beside it."""
+"""A smaller message is joined to its header. A larger one is written separately, to avoid a copy.
+"""
 _KEEPALIVE_IDLE_S: Final = 10
 _KEEPALIVE_INTERVAL_S: Final = 5
 _KEEPALIVE_PROBES: Final = 2
 _UNACKNOWLEDGED_MS: Final = 60_000
-"""A connection whose other end takes nothing for so long is broken (TCP_USER_TIMEOUT). Linux counts
-an end that lives but does not read too, so it is far above what a slow disk may take; and it
-decides for keepalive how long probes may stay unanswered."""
+"""A connection is broken if the other end accepts no data for this long (TCP_USER_TIMEOUT). Linux
+also applies it to a live peer that does not read, so it is far above the delay of a slow disk. It
+also determines how long keepalive probes may go unanswered.
+"""
 
 
 class PeerConnection(asyncio.Protocol):
-    """What both ends have in common; `replication.ports.ClientStream` and `ServerStream`."""
+    """The base class of both ends of a connection, which are a `ClientStream` and a `ServerStream`."""
 
     _GONE: ClassVar[str]
-    """Why a `send` fails after the other end has said its last word."""
+    """The error message for a `send` after the other end has ended the call."""
 
     def __init__(self, message_bytes_max: int) -> None:
         self._loop = asyncio.get_running_loop()
@@ -54,39 +54,39 @@ class PeerConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._host = "unknown"
         self.peer = "direct:unknown"
-        """The other end, for logs."""
+        """The name of the other end, for logs."""
         self._preface: bytes | None = b""
-        """What has come of the other end's preface; None: it is whole."""
+        """The received part of the other end's preface, or None once it is complete."""
         self._frames = FrameReader(message_bytes_max)
         self._unread: deque[bytes] = deque()
         self._unread_bytes = 0
         self._reading_paused = False
         self._writing_paused = False
         self._no_more = False
-        """The other end sends no more messages."""
+        """Whether the other end has finished sending messages."""
         self._closed_for_sending = False
         self._discarding = False
-        """What still arrives is of no use."""
+        """Whether further input is discarded."""
         self._failure: CallFailed | None = None
         self._receiver: asyncio.Future[None] | None = None
         self._sender: asyncio.Future[None] | None = None
         self.closed: asyncio.Future[None] = self._loop.create_future()
-        """Done when the connection is gone."""
+        """A future that completes when the connection is closed."""
 
     # -- what users call ---------------------------------------------------------------------
 
     def abort(self) -> None:
-        """Close at once, whatever has not left yet."""
+        """Close immediately, and discard unsent data."""
         if self._transport is not None and not self.closed.done():
             self._transport.abort()
 
     def close_soon(self) -> None:
-        """Close once what was sent has left, without waiting for the other end."""
+        """Close once the buffered data is sent, without waiting for the other end."""
         if self._transport is not None and not self._transport.is_closing():
             self._transport.close()
 
     async def send(self, message: bytes) -> None:
-        """As the ports say; RESOURCE_EXHAUSTED for a message over the limit."""
+        """Send a message. Raises CallFailed, with RESOURCE_EXHAUSTED if the message is too large."""
         self._check_sending()
         if len(message) > self._message_bytes_max:
             raise CallFailed(
@@ -98,7 +98,7 @@ class PeerConnection(asyncio.Protocol):
         header = frame_header(FrameType.MESSAGE, len(message))
         if len(message) < _JOIN_BELOW_BYTES:
             self._transport.write(header + message)
-        else:  # `writelines` of asyncio pauses nobody in 3.12.0 to 3.12.8 and in 3.13.0 and 3.13.1
+        else:  # asyncio's `writelines` lacks flow control in Python 3.12.0-3.12.8 and 3.13.0-3.13.1.
             self._transport.write(header)
             self._transport.write(message)
         while self._writing_paused:
@@ -111,7 +111,7 @@ class PeerConnection(asyncio.Protocol):
             self._check_sending()
 
     async def receive(self) -> bytes | None:
-        """As the ports say."""
+        """Return the next message, or None after the last one. Raises CallFailed."""
         while not self._unread:
             if self._failure is not None:
                 raise _again(self._failure)
@@ -134,7 +134,7 @@ class PeerConnection(asyncio.Protocol):
     # -- what the loop calls -----------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are such by their methods, not by their class.
+        # uvloop's transports have the methods of asyncio.Transport, but do not inherit from it.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(UNSENT_BYTES_HIGH, UNSENT_BYTES_LOW)
         _set_options(transport.get_extra_info("socket"))
@@ -164,8 +164,10 @@ class PeerConnection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def eof_received(self) -> None:
-        """The other end sends no more bytes, which only the end of the connection means."""
-        self._loop.call_soon(self.abort)  # TLS goes on with its shutdown, and fails if it is gone
+        """Close the connection. The protocol has its own half-close, so EOF always means the end."""
+        self._loop.call_soon(
+            self.abort
+        )  # Later, because TLS still needs the transport to shut down.
 
     def pause_writing(self) -> None:
         self._writing_paused = True
@@ -184,19 +186,19 @@ class PeerConnection(asyncio.Protocol):
     # -- what the two ends do differently ----------------------------------------------------
 
     def _take_preface(self, data: bytes) -> int | None:
-        """Bytes it took; None when more must come. Raises MalformedStream."""
+        """Return the preface's size, or None if it is incomplete. Raises MalformedStream."""
         raise NotImplementedError
 
     def _take_control(self, kind: FrameType, payload: bytes) -> None:
-        """A frame that is no message. Raises MalformedStream."""
+        """Handle a frame other than MESSAGE. Raises MalformedStream."""
         raise NotImplementedError
 
     def _malformed(self, error: MalformedStream) -> None:
-        """The other end broke the protocol: end the connection and say so in the log."""
+        """Log the other end's protocol violation, and end the connection."""
         raise NotImplementedError
 
     def _lost(self, error: Exception | None) -> None:
-        """The connection is gone; `error` is what the system says, if anything."""
+        """Handle the loss of the connection. `error` is the system's error, if there is one."""
         raise NotImplementedError
 
     # -- parts -------------------------------------------------------------------------------
@@ -221,13 +223,13 @@ class PeerConnection(asyncio.Protocol):
                 self._transport.resume_reading()
 
     def _discard(self) -> None:
-        """Forget what arrived and was not received, and what will arrive."""
+        """Discard the unread messages and all further input."""
         self._discarding = True
         self._unread.clear()
         self._unread_bytes = 0
 
     def _fail(self, failure: CallFailed) -> None:
-        """End the call here; the first failure counts."""
+        """Fail the call at this end. Only the first failure is kept."""
         if self._failure is None:
             self._failure = failure
         self._wake_all()
@@ -244,7 +246,7 @@ class PeerConnection(asyncio.Protocol):
 
 
 def _again(failure: CallFailed) -> CallFailed:
-    """A failure may be told several times; an exception collects where it passed."""
+    """Return a copy to raise, because raising one exception repeatedly would grow its traceback."""
     return CallFailed(failure.code, failure.message, failure.details)
 
 
@@ -254,7 +256,9 @@ def _wake(waiter: asyncio.Future[None] | None) -> None:
 
 
 def _set_options(connection: socket.socket) -> None:
-    """A message leaves at once, and an end that vanished is noticed though nothing is sent."""
+    """Disable Nagle's algorithm, and enable keepalive to detect a vanished peer on an idle
+    connection.
+    """
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (

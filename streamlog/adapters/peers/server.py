@@ -1,15 +1,15 @@
-"""Where a node takes the calls of other nodes: one connection, one call, one task for its handler.
+"""Serves the calls of other nodes. Each connection carries one call, whose handler runs in a task.
 
-| state | what arrives | ends with |
+| state | input | next state |
 |---|---|---|
-| handshake | see `peer_acceptor` | a certificate that names a node, or clear text where that is allowed |
-| preface | its bytes, within a time | a method: serving, or ending when there is none of the name |
-| serving | messages, the half-close | the handler's end: ending; a broken connection: closed |
-| ending | is discarded, so that no reset overtakes the status | the client closing, or a time |
+| handshake | See `PeerAcceptor`. | preface, given a node's certificate or permitted clear text |
+| preface | the preface, within a time limit | serving, or ending if the method is unknown |
+| serving | messages and the half-close | ending when the handler returns, or closed if the connection breaks |
+| ending | Input is discarded, so that no reset overtakes the status. | closed, when the client closes or time runs out |
 | closed | | |
 
-A port scanner, garbage, a silent connection or an absurd length costs one socket for a bounded
-time, and a line in the log. Nothing is allocated on the word of a length.
+A port scan, garbage, a silent connection or an absurd length costs one socket for a limited time,
+and one log line. Memory is never allocated on the basis of an announced length.
 """
 
 from __future__ import annotations
@@ -45,19 +45,23 @@ from streamlog.adapters.tls.certificates import PeerTls
 from streamlog.model.log_limit import LogLimit
 
 STREAMS_MAX: Final = 1_000
-"""Connections of one listener, those without a preface included; a further one is turned away."""
+"""The most connections per listener, including those without a preface. Further ones are refused.
+"""
 PREFACE_TIMEOUT_MS: Final = 2_000
 LINGER_MS: Final = 5_000
-"""How long an ended call waits for its client to close; goes on while bytes still leave."""
+"""How long an ended call waits for its client to close. It is extended while data is still leaving.
+"""
 LISTENER: Final = "nodes"
 _CLOSE_MS: Final = 200
-"""How long the status of the calls that a closing listener ends may take to leave."""
+"""How long a closing listener waits for the final statuses of its calls to be sent."""
 
 _LOG = logging.getLogger(__name__)
 
 
 class ServerConnection(PeerConnection):
-    """`replication.ports.ServerStream`, once the method is known."""
+    """The server's end of a connection. After the preface, it is a
+    `replication.ports.ServerStream`.
+    """
 
     _GONE = "the client is gone"
 
@@ -65,13 +69,13 @@ class ServerConnection(PeerConnection):
         super().__init__(listener.message_bytes_max)
         self._listener, self._tls = listener, tls
         self._node_id: int | None = None
-        """That its certificate names."""
+        """The id in the caller's certificate."""
         self._timer: asyncio.TimerHandle | None = None
         self._ending = False
         self.task: asyncio.Task[None] | None = None
-        """The handler's."""
+        """The task that runs the handler."""
         self.call: Call
-        """Known with the method."""
+        """The description of the call, which is set once the preface has arrived."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -97,7 +101,7 @@ class ServerConnection(PeerConnection):
         self._timer = self._loop.call_later(PREFACE_TIMEOUT_MS / 1_000, self._no_preface)
 
     def cancel(self) -> None:
-        """End the call from here: the node stops."""
+        """Cancel the call, because this node is stopping."""
         if self.task is None:
             self.abort()
         else:
@@ -141,7 +145,7 @@ class ServerConnection(PeerConnection):
         if self._listener.log_limit.allows(self._host, str(error)):
             _LOG.warning("peer_stream_malformed", extra={"peer": self.peer, "reason": str(error)})
         if isinstance(error, MessageTooLarge):
-            # A peer with other settings, not a stranger: it is told.
+            # This is a real peer with other settings, so send it the error.
             failure = CallFailed(StatusCode.RESOURCE_EXHAUSTED, str(error))
             self._end(failure)
             self._give_up(failure)
@@ -163,7 +167,7 @@ class ServerConnection(PeerConnection):
         except CallFailed as failure:
             answer = failure
         except asyncio.CancelledError as error:
-            # This task ends here either way. Nobody cancelled it: something in it was.
+            # If this task itself was not cancelled, a cancellation leaked from the handler.
             task = asyncio.current_task()
             cancelled = task is not None and task.cancelling() > 0
             answer = _STOPPING if cancelled else self._defect(method, error)
@@ -178,14 +182,14 @@ class ServerConnection(PeerConnection):
         return CallFailed(StatusCode.INTERNAL, "a defect of the node; see its log")
 
     def _give_up(self, failure: CallFailed) -> None:
-        """Whoever works for this call stops."""
+        """Fail the call, and cancel its handler."""
         self._discard()
         self._fail(failure)
         if self.task is not None and not self.task.done():
             self.task.cancel()
 
     def _end(self, answer: CallFailed | None) -> None:
-        """Tell the status, then wait for the client to close."""
+        """Send the final status, and then wait for the client to close."""
         if self._ending:
             return
         assert self._transport is not None
@@ -225,7 +229,7 @@ _STOPPING: Final = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
 
 
 class NodeListener:
-    """The connections that are past their handshake."""
+    """Serves the peer port, and tracks the connections that have finished their handshake."""
 
     def __init__(
         self,
@@ -234,19 +238,20 @@ class NodeListener:
         trust: PeerTrust,
         handshake_timeout_ms: int,
     ) -> None:
-        """`handlers`: by "/package.Service/Method"."""
+        """Prepare the listener. The keys of `handlers` have the form "/package.Service/Method"."""
         self.handlers = handlers
         self.message_bytes_max = message_bytes_max
         self.trust = trust
         self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
         self.log_limit = LogLimit(time.monotonic)
         self.listener_id = secrets.randbits(64)
-        """Callers give it: a port may belong to another node by the time they come."""
+        """A random id that callers must send, because another process may have taken over the port.
+        """
         self._connections: dict[ServerConnection, None] = {}
         self._open = True
 
     def admit(self, connection: ServerConnection) -> CallFailed | None:
-        """Count a new connection; the reason when there is no room for it."""
+        """Register a new connection, or return the error if there is no room for it."""
         if not self._open:
             return _STOPPING
         if len(self._connections) >= STREAMS_MAX:
@@ -255,7 +260,7 @@ class NodeListener:
         return None
 
     def forget(self, connection: ServerConnection) -> None:
-        """The connection is gone; its handler may have to end yet."""
+        """Remove a closed connection, once its handler has ended."""
         task = connection.task
         if task is None or task.done():
             self._connections.pop(connection, None)
@@ -263,7 +268,9 @@ class NodeListener:
             task.add_done_callback(lambda _: self._connections.pop(connection, None))
 
     async def close(self, grace_ms: float) -> None:
-        """Take no new calls; end those that outlast the grace; returns when all is closed."""
+        """Stop accepting calls, cancel those that outlast `grace_ms`, and wait until all are
+        closed.
+        """
         self._open = False
         await self.acceptor.close()
         await self._handlers_ended(grace_ms)

@@ -1,10 +1,10 @@
-"""Which node is at the other end of a connection with TLS, and for how long that is believed.
+"""Identifies the node at the other end of a TLS connection, and ends connections that lose trust.
 
-A handshake checks a certificate once, and Raft's streams last for months. So `review` ends a
-connection when a certificate of either end has expired, when a CA that it was checked against has
-left peer.ca.file, or when its node was removed. Whoever is still trusted connects again.
+A handshake checks a certificate only once, but Raft's streams last for months. So `review` closes a
+connection if either end's certificate has expired, if a CA was removed from peer.ca.file since the
+handshake, or if the node was removed from the cluster. Nodes that are still trusted reconnect.
 
-Host names are not checked: a certificate says which node it is, and nodes may move.
+Host names are not checked, because a certificate names a node id, and nodes may change address.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ from streamlog.adapters.tls.certificates import Certificates, PeerTls, node_name
 from streamlog.model.log_limit import LogLimit
 
 FOR_REMOVED_NODES: Final = "/streamlog.cluster.v1.ClusterService/DescribeNode"
-"""How a node learns that it was removed, and stops; it changes nothing."""
+"""The only method that a removed node may call. It is read-only, and lets the node learn to stop.
+"""
 _PEM_BEGINNING: Final = b"-----BEGIN"
 
 _LOG = logging.getLogger(__name__)
 
 
 class CertificateRefused(Exception):
-    """It comes from a trusted CA, and is of no use all the same; the text says why."""
+    """A certificate comes from a trusted CA, but is not acceptable. The message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,25 +41,27 @@ class _Verified:
 
 
 class PeerTrust:
-    """Of one network: for the connections that it makes and those that it takes."""
+    """Tracks the identity of the nodes on a network's incoming and outgoing TLS connections."""
 
     def __init__(self, certificates: Certificates, *, required: bool) -> None:
         self._certificates = certificates
         self.required = required
-        """Clear text is neither sent nor taken."""
+        """Whether clear text is forbidden in both directions."""
         self.is_removed: Callable[[int], bool] = lambda _node_id: False
-        """Set by whoever knows the metadata."""
+        """Reports whether a node was removed. The owner of the cluster's metadata sets it."""
         self._verified: dict[PeerConnection, _Verified] = {}
 
     @property
     def tls(self) -> PeerTls | None:
-        """For the next handshake; None: peer.tls is off."""
+        """The certificates for the next handshake, or None if peer.tls is off."""
         return self._certificates.peer
 
     def identify(
         self, connection: PeerConnection, transport: asyncio.BaseTransport, tls: PeerTls
     ) -> int:
-        """The node of a connection whose handshake was made with `tls`. Raises CertificateRefused."""
+        """Return the id of the node that completed a handshake with `tls`. Raises
+        CertificateRefused.
+        """
         certificate = transport.get_extra_info("peercert")
         names = certificate.get("subjectAltName", ())
         node_id = node_named(name for kind, name in names if kind == "URI")
@@ -71,14 +74,14 @@ class PeerTrust:
         return node_id
 
     def check_member(self, node_id: int) -> None:
-        """Raises CertificateRefused for a node that was removed: its id never comes back."""
+        """Raise CertificateRefused if the node was removed. A removed node's id is never reused."""
         if self.is_removed(node_id):
             raise CertificateRefused(
                 f"the certificate is that of node {node_id}, which was removed from the cluster"
             )
 
     def review(self) -> None:
-        """End the connections whose handshake proves nothing any more."""
+        """Close the connections whose handshake would no longer be accepted."""
         limit = LogLimit(time.monotonic)
         for connection, verified in list(self._verified.items()):
             try:

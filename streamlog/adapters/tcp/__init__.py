@@ -1,1 +1,1 @@
-"""Plain TCP and TLS listeners, for Kafka's clients and for other nodes."""
+"""Accepts plain TCP and TLS connections from Kafka's clients and from other nodes."""

@@ -1,10 +1,11 @@
-"""The sockets of a port for nodes or Kafka's clients, and each connection until its TLS handshake is over.
+"""Accepts connections from nodes or Kafka's clients, and owns each until its TLS handshake ends.
 
-The loop's own server is not used: it hides handshakes that are under way or have failed, keeps its
-first CAs for ever, and can not take TLS and clear text on one port. The first byte tells those apart.
+The event loop's own server is not used, for three reasons. It hides handshakes that are in progress
+or have failed. It cannot reload its CAs. It also cannot accept TLS and clear text on one port,
+which this module distinguishes by the first byte.
 
-At a bound the oldest handshake of the address that has the most gives way to the new one. Turning
-the new one away would let strangers who say nothing keep nodes out.
+At the limit on handshakes, a new connection evicts the oldest handshake of the address that has the
+most. Refusing the new connection instead would let silent clients lock nodes out.
 """
 
 from __future__ import annotations
@@ -27,10 +28,10 @@ from streamlog.model.log_limit import LogLimit
 HANDSHAKES_MAX: Final = 256
 HANDSHAKES_PER_ADDRESS_MAX: Final = 128
 _ACCEPTS_PER_TURN: Final = 8
-"""Then the loop does other work: a handshake costs it about a millisecond."""
+"""The most connections accepted per turn of the loop. Each handshake takes about a millisecond."""
 _ACCEPT_PAUSE_S: Final = 0.1
 TLS_HANDSHAKE: Final = b"\x16"
-"""RFC 8446 §5.1."""
+"""The first byte of a TLS handshake (RFC 8446 §5.1)."""
 _BACKLOG: Final = 1_024
 _PORT_ATTEMPTS: Final = 16
 
@@ -40,7 +41,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class Acceptor(ABC):
-    """Invariant: a socket that was accepted belongs to a task here, to a transport, or is closed."""
+    """The base class of listeners that accept sockets and limit their handshakes.
+
+    Invariant: every accepted socket belongs to one of its tasks or to a transport, or is closed.
+    """
 
     def __init__(self, timeout_ms: int) -> None:
         self._timeout_ms = timeout_ms
@@ -48,13 +52,14 @@ class Acceptor(ABC):
         self._sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshakes: dict[asyncio.Task[None], str] = {}
-        """With the host of each, oldest first."""
+        """The client's host for each handshake in progress, oldest first."""
         self._log_limit = LogLimit(time.monotonic)
 
     async def bind(self, host: str, port: int) -> int:
-        """Listen on every address of the host; returns the port, for 0 one that the system chose.
+        """Listen on every address of the host, and return the port. For port 0, the system chooses
+        one.
 
-        Raises OSError with errno, reason and host:port.
+        Raises OSError with the errno, the reason and host:port.
         """
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         try:
@@ -68,7 +73,7 @@ class Acceptor(ABC):
         return int(self._sockets[0].getsockname()[1])
 
     async def close(self) -> None:
-        """Free the port, and give up the handshakes under way."""
+        """Release the port, and cancel the handshakes in progress."""
         sockets, self._sockets = self._sockets, []
         for bound in sockets:
             self._loop.remove_reader(bound.fileno())
@@ -80,11 +85,11 @@ class Acceptor(ABC):
 
     @abstractmethod
     def refused(self, host: str, reason: str) -> None:
-        """Tell the operator."""
+        """Log that a connection from this host was refused."""
 
     @abstractmethod
     async def _connect(self, accepted: socket.socket, host: str) -> None:
-        """Detach the socket and give it to a transport; else it is closed. Raises OSError."""
+        """Detach the socket and pass it to a transport, or leave it to be closed. Raises OSError."""
 
     def _watch(self, bound: socket.socket) -> None:
         if bound in self._sockets:
@@ -137,7 +142,7 @@ class Acceptor(ABC):
             _LOG.exception("defect", extra={"peer": host})
 
     async def _first_byte(self, accepted: socket.socket) -> bytes:
-        """It stays to be read."""
+        """Wait for the first byte, and return it without consuming it."""
         readable = asyncio.Event()
         self._loop.add_reader(accepted.fileno(), readable.set)
         try:
@@ -148,7 +153,7 @@ class Acceptor(ABC):
 
 
 class PeerAcceptor(Acceptor):
-    """Of the port for nodes."""
+    """Accepts the connections of other nodes on the peer port."""
 
     def __init__(
         self,
@@ -156,7 +161,7 @@ class PeerAcceptor(Acceptor):
         timeout_ms: int,
         protocol: Callable[[PeerTls | None], asyncio.Protocol],
     ) -> None:
-        """`protocol` makes what takes a connection over: one with that TLS, or in clear text."""
+        """Use `protocol` to create each connection's handler, from its TLS or None for clear text."""
         super().__init__(timeout_ms)
         self._trust, self._protocol = trust, protocol
 
@@ -180,12 +185,12 @@ class PeerAcceptor(Acceptor):
                 ssl=None if tls is None else tls.server,
             )
         except asyncio.CancelledError:
-            protocol.connection_lost(None)  # uvloop closes the transport without telling it.
+            protocol.connection_lost(None)  # uvloop closes the transport without this call.
             raise
 
 
 async def _bound(host: str, port: int) -> list[socket.socket]:
-    """A socket for each address of the host, all on one port."""
+    """Return a listening socket for each address of the host, all on the same port."""
     found = await asyncio.get_running_loop().getaddrinfo(
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
@@ -200,7 +205,7 @@ async def _bound(host: str, port: int) -> list[socket.socket]:
         except OSError as error:
             for opened in sockets:
                 opened.close()
-            # What the system chose for one address may be taken on another.
+            # The port that the system chose for one address may be taken on another.
             if port or error.errno != errno.EADDRINUSE or attempt == _PORT_ATTEMPTS - 1:
                 raise
     raise AssertionError("the last attempt returns or raises")
@@ -211,7 +216,7 @@ def _socket(family: int, target: tuple[object, ...]) -> socket.socket:
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
-            # As gRPC does: the wildcard of IPv6 stands for IPv4 too.
+            # As in gRPC, the IPv6 wildcard also accepts IPv4.
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(target[0] != "::"))
         bound.setblocking(False)
         bound.bind(target)

@@ -1,7 +1,8 @@
-"""The sockets of a Kafka listener: TCP or TLS, and frames behind a length of four bytes.
+"""Serves the sockets of a Kafka listener, which carry frames with a four-byte length over TCP or
+TLS.
 
-A connection is the one stream of its service. What is read ahead of the handler is bounded, so the
-handler decides how much memory a client gets.
+Each connection becomes one stream of the Kafka service. Only a limited amount is read ahead of the
+handler, so the handler decides how much memory a client can use.
 """
 
 from __future__ import annotations
@@ -34,14 +35,16 @@ from streamlog.model.shares import Shares, limit_within
 
 READ_AHEAD_BYTES: Final = 64 << 10
 LINGER_S: Final = 5.0
-"""After one side has closed: for requests that came before (acks=0), or the last answer to leave."""
+"""How long to continue after one side has closed, to handle earlier requests (acks=0) or to send
+the last response.
+"""
 _LENGTH_BYTES: Final = 4
 
 _LOG = logging.getLogger(__name__)
 
 
 class KafkaListener(Acceptor):
-    """`replication.ports.Listener`."""
+    """Implements `replication.ports.Listener` for Kafka's clients."""
 
     def __init__(
         self,
@@ -51,7 +54,7 @@ class KafkaListener(Acceptor):
         connections_max: int,
         tls: Callable[[], ListenerTls],
     ) -> None:
-        """`tls` is asked at each handshake."""
+        """Prepare the listener. `tls` is called at each handshake to get the current certificates."""
         super().__init__(config.handshake_timeout_ms)
         self._listener, self._services, self._tls = listener, services, tls
         self._connections_max = connections_max
@@ -64,11 +67,15 @@ class KafkaListener(Acceptor):
         self.address = ""
 
     async def listen(self, address: str) -> None:
-        """Raises OSError."""
+        """Bind the address and start accepting connections. Raises OSError."""
         self.address = f"{address.rpartition(':')[0]}:{await self.bind(*split_address(address))}"
 
     async def close(self, grace_ms: float = 0) -> None:
-        """Without a grace: connections never end by themselves, and clients repeat requests."""
+        """Close all connections immediately.
+
+        The grace period is ignored, because Kafka's connections never end on their own and clients
+        retry their requests.
+        """
         await super().close()
         await self._serving.stop()
 
@@ -97,7 +104,7 @@ class KafkaListener(Acceptor):
         transport, _ = await self._loop.connect_accepted_socket(
             lambda: stream, socket.socket(fileno=accepted.detach()), ssl=context
         )
-        if not self._has_room(host):  # Others may have been faster.
+        if not self._has_room(host):  # Other connections may have arrived meanwhile.
             transport.abort()
             return
         (service,) = self._services
@@ -129,7 +136,7 @@ class KafkaListener(Acceptor):
 
 
 class _Stream(asyncio.Protocol):
-    """`replication.ports.FramedStream`. What is sent to a client that has gone is dropped."""
+    """Implements `replication.ports.FramedStream`. Data sent to a disconnected client is dropped."""
 
     call: Call
     users: Shares
@@ -223,13 +230,13 @@ class _Stream(asyncio.Protocol):
 
 
 def _certified(transport: asyncio.Transport) -> Principal:
-    """The user that the client's certificate names."""
+    """Return the user that the client's certificate names."""
     subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
     names = [value for part in subject for key, value in part if key == "commonName"]
     return Principal(PrincipalKind.USER, names[0]) if names else ANONYMOUS
 
 
 def _grpc_peer_name(host: str) -> str:
-    """An address has one limit of logins, and one name in the audit log, for both protocols."""
+    """Format a host as gRPC does, so that both protocols share its login limit and its audit name."""
     host = host.removeprefix("::ffff:")
     return f"ipv6:%5B{host}%5D" if ":" in host else f"ipv4:{host}"

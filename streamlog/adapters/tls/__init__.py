@@ -1,1 +1,1 @@
-"""Loading, checking and reloading the certificates of a node."""
+"""Loads, validates and reloads the certificates of a node."""

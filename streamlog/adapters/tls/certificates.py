@@ -1,11 +1,12 @@
-"""The certificates of a node: read from their files, checked, held in memory, renewed while it runs.
+"""Loads and validates a node's certificates, and reloads them while the node runs.
 
-There are two sets, each replaced as a whole or not at all: one for the other nodes, one for clients.
-Files are replaced one after the other, so a set that does not fit is nothing unusual: the last good
-one stays. `cryptography` is imported where it is used, which spares open nodes its time and memory.
+There are two sets of files, one for other nodes and one for clients. Each set is replaced as a
+whole or not at all. Operators replace files one at a time, so an inconsistent set is normal, and
+the last valid set then stays in use. `cryptography` is imported lazily, which saves time and memory
+on nodes without TLS.
 
-Invariant: a set that is in force completed a handshake with itself when it was loaded. The set
-for clients is also one that gRPC's TLS library can use. Between nodes only `ssl` is used.
+Invariant: a set that is in use completed a handshake with itself when it was loaded. The set for
+clients is also usable by gRPC's TLS library. Connections between nodes use only `ssl`.
 """
 
 from __future__ import annotations
@@ -34,12 +35,14 @@ if TYPE_CHECKING:
 
 RELOAD_S: Final = 10.0
 REMINDER_S: Final = 3_600.0
-"""Between two lines of the log about the same trouble."""
+"""The time between two log lines about the same problem."""
 RENEW_BEFORE_MS: Final = 30 * 86_400_000
 RENEW_BEFORE_SHARE: Final = 5
-"""A short-lived certificate is due in this last part of its life; tools renew in the last third."""
+"""A short-lived certificate is due for renewal in the last fifth of its life. Renewal tools act
+earlier, in the last third.
+"""
 _UNKNOWN_CA: Final = range(18, 22)
-"""OpenSSL has four codes for it, and words such as "self-signed certificate in certificate chain"."""
+"""OpenSSL's four codes for an untrusted CA. Its own texts for them are confusing."""
 _NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
 _LISTENER: Final = ("tls.cert.file", "tls.key.file", "tls.ca.file")
 _PEER: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
@@ -52,36 +55,36 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
-    """A certificate with its key, and the CAs of those like it; all in PEM."""
+    """A certificate chain, its private key and the CAs that issue such certificates, all in PEM."""
 
     chain: bytes = field(repr=False)
     key: bytes = field(repr=False)
     ca: bytes = field(repr=False)
-    """Empty: the system's."""
+    """The trusted CAs. Empty means the system's CAs."""
     expires_at_ms: int
-    """Of the certificate or of an issuer, whichever comes first; Unix milliseconds."""
+    """When the certificate or one of its issuers first expires, in Unix milliseconds."""
     renew_at_ms: int
 
     @property
     def is_due(self) -> bool:
-        """It should have been renewed by now."""
+        """Whether the certificate should have been renewed by now."""
         return time.time() * 1_000 >= self.renew_at_ms
 
 
 @dataclass(frozen=True, slots=True)
 class ListenerTls(KeyPair):
-    """For clients and operators."""
+    """The certificates and TLS contexts for the client listeners and for `operations.bind`."""
 
     client_ca: bytes = field(repr=False)
     context: ssl.SSLContext = field(compare=False)
-    """Of a server that asks for no certificate."""
+    """The server context that asks for no client certificate."""
     mutual: ssl.SSLContext = field(compare=False)
-    """Of one that demands a certificate of `client_ca`."""
+    """The server context that requires a client certificate issued by `client_ca`."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerTls(KeyPair):
-    """For mutual TLS 1.3 between nodes."""
+    """The certificates and contexts for mutual TLS 1.3 between nodes."""
 
     node_id: int
     server: ssl.SSLContext = field(compare=False)
@@ -92,24 +95,27 @@ Tls = TypeVar("Tls", ListenerTls, PeerTls)
 
 
 class Certificates:
-    """The sets in force; None where the settings ask for none. Any thread may read them."""
+    """Holds a node's current certificates, which any thread may read.
+
+    `peer` and `listener` are None if the settings do not enable that kind of TLS.
+    """
 
     def __init__(self, config: NodeConfig) -> None:
-        """Blocks. Raises StreamlogError(INVALID_CONFIG) with the file and what is wrong with it."""
+        """Load the files, which blocks. Raises StreamlogError(INVALID_CONFIG) for an unusable file."""
         self._config = config
         self.peer = _load_own_peer_tls(config) if config.peer_tls != "off" else None
         self.listener = load_listener_tls(config) if config.tls_cert_file else None
         self._asked = asyncio.Event()
         self._last_logged: dict[tuple[str, str], tuple[str, float]] = {}
-        """By event and setting: what the log last said, and when."""
+        """The last logged text and its time, by event and setting."""
 
     def for_listeners(self) -> ListenerTls:
-        """Settings that ask for TLS on a listener have it."""
+        """Return the set for clients. It exists whenever the settings enable TLS on a listener."""
         assert self.listener is not None
         return self.listener
 
     def describe(self) -> NodeSecurity:
-        """For operators."""
+        """Return the node's security settings and certificate expiry, for operators."""
         held = [each for each in (self.peer, self.listener) if each is not None]
         return NodeSecurity(
             self._config.peer_tls,
@@ -120,12 +126,12 @@ class Certificates:
         )
 
     def reload_soon(self) -> None:
-        """End the pause of `keep_current`."""
+        """Make `keep_current` reload now, and log known problems again."""
         self._last_logged.clear()
         self._asked.set()
 
     async def keep_current(self, looked: Callable[[], None]) -> None:
-        """Reload now and then, and call back each time; until it is cancelled."""
+        """Reload periodically until cancelled, and call `looked` after each reload."""
         while True:
             self._asked.clear()
             await self.reload()
@@ -135,7 +141,7 @@ class Certificates:
                     await self._asked.wait()
 
     async def reload(self) -> None:
-        """Take over each set that changed and is good."""
+        """Switch to each set of files that has changed and is valid."""
         if self.peer is not None:
             self.peer = await self._renewed("peer.cert.file", self.peer, _load_own_peer_tls)
         if self.listener is not None:
@@ -176,13 +182,13 @@ class Certificates:
 
 
 def node_named(uris: Iterable[str]) -> int | None:
-    """The node of a certificate with these URIs; None unless they name exactly one."""
+    """Return the node id in a certificate's URIs, or None unless they name exactly one node."""
     named = {int(match[1]) for uri in uris if (match := _NODE_URI.fullmatch(uri))}
     return named.pop() if len(named) == 1 else None
 
 
 def load_listener_tls(config: NodeConfig) -> ListenerTls:
-    """Of the settings tls.*. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
+    """Load the files of the tls.* settings, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
     from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
 
     files = _Files(_LISTENER, config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
@@ -235,7 +241,10 @@ def _looks_like_pem(key: str, path: str) -> bool:
 
 
 def load_peer_tls(config: NodeConfig) -> PeerTls:
-    """Of the settings peer.*, for any node id. Blocks. Raises StreamlogError(INVALID_CONFIG)."""
+    """Load the files of the peer.* settings, without checking which node they belong to.
+
+    This blocks. Raises StreamlogError(INVALID_CONFIG).
+    """
     files = _Files(_PEER, config.peer_cert_file, config.peer_key_file, config.peer_ca_file)
     node_id = node_named(_uris(files.chain[0]))
     if node_id is None:
@@ -261,7 +270,7 @@ def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
 
 
 def reason_of(error: OSError) -> str:
-    """What OpenSSL or the system has to say, without the places in their sources."""
+    """Return the cause of a TLS or system error in words, without OpenSSL's source locations."""
     if isinstance(error, ssl.SSLCertVerificationError):
         unknown_ca = error.verify_code in _UNKNOWN_CA
         return (
@@ -273,7 +282,7 @@ def reason_of(error: OSError) -> str:
 
 
 class _Files:
-    """The files of one set, read. Everything here raises StreamlogError(INVALID_CONFIG)."""
+    """The contents of one set of files. Any method may raise StreamlogError(INVALID_CONFIG)."""
 
     def __init__(
         self, settings: tuple[str, str, str], cert_file: str, key_file: str, ca_file: str
@@ -301,7 +310,7 @@ class _Files:
         return self.unusable(f"{what}: {reason}")
 
     def key_pair(self) -> tuple[bytes, bytes, bytes, int, int]:
-        """The fields of `KeyPair`."""
+        """Return the fields of `KeyPair`, in order."""
         spans = [_validity_ms(each) for each in self.chain]
         if roots := [_validity_ms(ca) for ca in self.cas if ca.subject == self.chain[-1].issuer]:
             spans.append(max(roots, key=lambda span: span[1]))
@@ -337,7 +346,7 @@ class _Files:
         return server
 
     def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-        """What others would refuse is found here: the wrong CA, a missing link, the wrong usage."""
+        """Run a handshake in memory, to find a wrong CA, an incomplete chain or a wrong key usage."""
         up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
         ends = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
         try:

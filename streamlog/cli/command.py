@@ -9,7 +9,6 @@ from typing import Any
 import typer
 
 from streamlog.cli.options import examples
-from streamlog.cli.remote import on_cluster
 
 
 class Command:
@@ -27,6 +26,8 @@ class Command:
         """Add it."""
         handler = self._handler
         if {"admin", "target"} & inspect.signature(handler).parameters.keys():
+            from streamlog.cli.remote import on_cluster  # It loads asyncio.
+
             handler = on_cluster(handler)
         application.command(self._name, epilog=examples(*self._lines))(handler)
 

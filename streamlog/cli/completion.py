@@ -56,9 +56,9 @@ def _asked(context: typer.Context, names: Names) -> list[str]:
 
 async def _within(target: Target, names: Names) -> list[str]:
     """Raises TimeoutError, OSError, ClientError."""
-    import streamlog.client  # its import is no delay of the cluster's
+    from streamlog.client import Admin  # The import must not count against the timeout.
 
-    del streamlog
+    del Admin
     async with asyncio.timeout(CLUSTER_TIMEOUT_S):
         host, _, port = target.addresses[0].rpartition(":")
         _, writer = await asyncio.open_connection(host.strip("[]"), int(port))

@@ -7,11 +7,13 @@ functions: a command, its help and each node start quickly.
 
 from __future__ import annotations
 
+import gc
+import inspect
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pkgutil import resolve_name
-from typing import Annotated, Final, cast
+from typing import Annotated, Any, Final, cast
 
 import typer
 
@@ -63,6 +65,8 @@ COMMANDS: Final = {
 }
 """Modules below `streamlog.cli`, or objects in them, by the names of their commands, in the order of
 the help."""
+COMPLETION_VARIABLE: Final = "_STREAMLOG_COMPLETE"
+"""A shell sets this when it asks for completions. The typed words are then not in `sys.argv`."""
 USAGE_ERROR = cast("type[Exception]", typer.BadParameter.__mro__[1])
 """click.UsageError, wherever this version of typer keeps it."""
 
@@ -105,6 +109,33 @@ def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
     return application
 
 
+def _command_for(words: Sequence[str]) -> Callable[..., Any]:
+    """Return the root command, with only as much of the application as these arguments need."""
+    gc.disable()  # Imports create many objects and no garbage, so collecting them is wasted time.
+    try:
+        application = build([name for name in words[:1] if name in COMMANDS] or COMMANDS)
+        if COMPLETION_VARIABLE not in os.environ:
+            _drop_unused_options(application, words)
+        return typer.main.get_command(application)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+def _drop_unused_options(application: typer.Typer, words: Sequence[str]) -> None:
+    """Reduce the commands that `words` do not name to what help and suggestions show of them.
+
+    Typer builds a validator for each option, which takes longer than importing the commands.
+    """
+    for command in application.registered_commands:
+        if command.name and command.name not in words:
+            command.help = command.help or inspect.getdoc(command.callback)
+            command.callback = lambda: None
+    for group in application.registered_groups:
+        assert group.typer_instance is not None
+        _drop_unused_options(group.typer_instance, words if group.name in words else ())
+
+
 def main() -> None:
     """Run the command that the arguments name; `failure` has the exit codes."""
     # gRPC's C core writes notes of its own to stderr unless it is told not to.
@@ -112,8 +143,7 @@ def main() -> None:
     have_streams()
     output = sys.stdout
     try:
-        named = [name for name in sys.argv[1:2] if name in COMMANDS]
-        code = build(named or COMMANDS)(prog_name="streamlog", standalone_mode=False)
+        code = _command_for(sys.argv[1:])(prog_name="streamlog", standalone_mode=False)
         output.flush()
     except CommandFailed as failure:
         echo(f"error: {failure.message}", err=True)
@@ -142,6 +172,7 @@ def main() -> None:
         from streamlog.client.connections.process import await_grpc_end
 
         await_grpc_end()
+    gc.freeze()  # Otherwise Python searches all objects for garbage several times while it exits.
     sys.exit(code)
 
 

@@ -11,52 +11,49 @@ argument raises TypeError or ValueError.
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
-from streamlog.client.connections.cluster_metadata import CallPolicy
-from streamlog.client.connections.offset_lookup import OffsetAtTime
-from streamlog.client.consume.consumer import Consumer
-from streamlog.client.consume.starting import PositionReset
-from streamlog.client.errors import (
-    AuthenticationFailed,
-    BufferFull,
-    ClientClosed,
-    ClientError,
-    CommitRefused,
-    ConditionFailed,
-    ConnectionLost,
-    DataCorrupt,
-    DeliveryTimedOut,
-    FinalError,
-    GroupInUse,
-    GroupUnknown,
-    MembershipRefused,
-    NotLeader,
-    NotReady,
-    OffsetOutOfRange,
-    PermissionDenied,
-    PositionUnknown,
-    QueueExists,
-    QueueUnknown,
-    RecordRejected,
-    RecordsLost,
-    RecordUndecodable,
-    RequestFailed,
-    SequenceBroken,
-    TimeLimitExceeded,
-    TlsFailed,
-    TopicExists,
-    TopicNotLoaded,
-    TopicUnknown,
-    VersionNotSupported,
-    WrongUse,
-)
-from streamlog.client.groups.options import MembershipView, OffsetAndMetadata
-from streamlog.client.produce.partition_queue import RecordMetadata
-from streamlog.client.produce.producer import Producer
-from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
-from streamlog.client.security import Security
+from streamlog.client import compiled as compiled  # Programs use it as an attribute.
 
 if TYPE_CHECKING:
     from streamlog.client.client import Client
+    from streamlog.client.connections.cluster_metadata import CallPolicy
+    from streamlog.client.connections.offset_lookup import OffsetAtTime
+    from streamlog.client.consume.consumer import Consumer
+    from streamlog.client.consume.starting import PositionReset
+    from streamlog.client.errors import (
+        AuthenticationFailed,
+        BufferFull,
+        ClientClosed,
+        ClientError,
+        CommitRefused,
+        ConditionFailed,
+        ConnectionLost,
+        DataCorrupt,
+        DeliveryTimedOut,
+        FinalError,
+        GroupInUse,
+        GroupUnknown,
+        MembershipRefused,
+        NotLeader,
+        NotReady,
+        OffsetOutOfRange,
+        PermissionDenied,
+        PositionUnknown,
+        QueueExists,
+        QueueUnknown,
+        RecordRejected,
+        RecordsLost,
+        RecordUndecodable,
+        RequestFailed,
+        SequenceBroken,
+        TimeLimitExceeded,
+        TlsFailed,
+        TopicExists,
+        TopicNotLoaded,
+        TopicUnknown,
+        VersionNotSupported,
+        WrongUse,
+    )
+    from streamlog.client.groups.options import MembershipView, OffsetAndMetadata
     from streamlog.client.groups.worker import Worker
     from streamlog.client.operate.access import AccessChange, Identity, NewApiKey
     from streamlog.client.operate.admin import (
@@ -95,6 +92,8 @@ if TYPE_CHECKING:
         PartitionMove,
         ReplicaCopy,
     )
+    from streamlog.client.produce.partition_queue import RecordMetadata
+    from streamlog.client.produce.producer import Producer
     from streamlog.client.queues.admin import QueueDescription, QueueTotals
     from streamlog.client.queues.bindings import Binding, HeaderCondition
     from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter
@@ -103,6 +102,8 @@ if TYPE_CHECKING:
     from streamlog.client.queues.queue import Queue
     from streamlog.client.queues.schedule import ScheduledMessage, SchedulePage
     from streamlog.client.reading import Reading, ReadingProgress
+    from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
+    from streamlog.client.security import Security
     from streamlog.client.splits import Split
     from streamlog.model.access.entries import (
         AccessDecision,
@@ -223,6 +224,16 @@ __all__ = [
 ]
 
 _LOADED_LATE: Final = (
+    ".errors",
+    ".records",
+    ".security",
+    ".connections.cluster_metadata",
+    ".connections.offset_lookup",
+    ".produce.partition_queue",
+    ".produce.producer",
+    ".consume.starting",
+    ".groups.options",
+    ".consume.consumer",
     "..model.access.entries",
     ".queues.queue",
     ".groups.worker",
@@ -240,17 +251,18 @@ _LOADED_LATE: Final = (
     ".reading",
     ".client",
 )
-"""Modules that are imported when one of their names is first used. A node, or a program with only a
-producer or a consumer, never needs them.
-"""
+"""These modules are imported when a name is first used, in this order, until one of them has it."""
+_LOADED_DIRECTLY: Final = {"Admin": (".operate.admin",)}
+"""Most commands need only this name, and should not wait for the modules that come before it."""
 
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
         if name in __all__:
-            for module in _LOADED_LATE:
+            for module in _LOADED_DIRECTLY.get(name, _LOADED_LATE):
                 found = getattr(import_module(module, __name__), name, None)
-                if found is not None:
+                # A module may also have imported another class of this name, such as `Message`.
+                if getattr(found, "__module__", "").startswith("streamlog."):
                     return globals().setdefault(name, found)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 

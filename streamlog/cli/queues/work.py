@@ -20,11 +20,6 @@ from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
-from streamlog.tools.queue_worker.supervisor import Supervisor
-from streamlog.tools.queue_worker.worker_process import (
-    Assignment,
-    no_module,
-)
 
 PROCESSES_MAX: Final = 256
 CONCURRENCY_MAX: Final = 1_000
@@ -87,6 +82,9 @@ def work(
     crashes, or whose handler ignores the time limit, is replaced. Ctrl-C, SIGTERM or SIGHUP lets the
     running handlers finish. A second Ctrl-C or SIGTERM ends them at once.
     """
+    from streamlog.tools.queue_worker.supervisor import Supervisor
+    from streamlog.tools.queue_worker.worker_process import Assignment, no_module
+
     module, _, function = handler.partition(":")
     if module.endswith(".py") and function and not _can_find(module):
         meant = os.path.relpath(module).removesuffix(".py").replace("/", ".").lstrip(".")

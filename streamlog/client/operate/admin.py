@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from streamlog.client.arguments import (
     by_partition,
@@ -33,7 +33,6 @@ from streamlog.client.connections.connection import (
 )
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
-from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
@@ -55,6 +54,9 @@ from streamlog.model.errors import Reason
 from streamlog.model.node_security import NodeSecurity
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2
+
+if TYPE_CHECKING:
+    from streamlog.client.consume.consumer import Consumer
 
 PAGE_SIZE: Final = 1_000
 UNKNOWN_TOPIC_PAUSE_MS: Final = 20
@@ -418,7 +420,7 @@ class Admin(
             environment=environment,
         )
         self._make_consumer = partial(
-            Consumer,
+            _new_consumer,
             bootstrap,
             below_start="earliest",
             client_id=client_id,
@@ -917,3 +919,10 @@ def _topic(
 ) -> TopicDescription:
     partitions = tuple(view(PartitionDescription, each) for each in topic.partitions)
     return TopicDescription(topic.name, topic.topic_id, partitions, config)
+
+
+def _new_consumer(*arguments: Any, **options: Any) -> Consumer:
+    """Create a consumer. Few operations need one, so its modules are imported only now."""
+    from streamlog.client.consume.consumer import Consumer
+
+    return Consumer(*arguments, **options)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from streamlog.client.consume.consumer import Consumer
-from streamlog.client.consume.last_records import last_records
 from streamlog.client.operate.admin import Admin
 from streamlog.client.operate.group_views import GroupPartitionLag
 from streamlog.client.records import TopicPartition
 from streamlog.model.places import Place, clipped
+
+if TYPE_CHECKING:
+    from streamlog.client.consume.consumer import Consumer
 
 Offsets = dict[tuple[str, int], int]
 Bounds = Mapping[tuple[str, int], tuple[int, int]]
@@ -41,6 +42,8 @@ async def offsets_at(
             # Ignore records that arrived after the ends were looked up.
             return {pair: clipped(at.offset, bounds[pair]) for pair, at in found.items()}
         case "last":
+            from streamlog.client.consume.last_records import last_records
+
             parts = {TopicPartition(*pair): each for pair, each in bounds.items()}
             async with consumer() as reader:
                 last = await last_records(reader, parts, place.number)

@@ -9,18 +9,19 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from math import inf
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from streamlog.client.arguments import OFFSET_MAX, check_range, check_text, whole_number
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.consume.consumer import Consumer
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter, letter_of
 from streamlog.client.records import TopicPartition
-from streamlog.client.scan import OffsetRange, Scan
 from streamlog.model import offset_ranges
 from streamlog.model.settings.queue import RESOLVE_LETTERS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
+
+if TYPE_CHECKING:
+    from streamlog.client.consume.consumer import Consumer
 
 ALL: Final = DeadLetterFilter()
 CALLS_PER_SECOND: Final = 10
@@ -145,6 +146,8 @@ class DeadLetterOperations:
         bounds = [each.bounds[:] for each in resolved.partitions]
         pairs, count = [TopicPartition(resolved.topic, n) for n in range(len(bounds))], 0
         async with self._make_consumer() as consumer:
+            from streamlog.client.scan import OffsetRange, Scan  # It imports the consumer.
+
             firsts, ends = (
                 await consumer.beginning_offsets(pairs),
                 await consumer.end_offsets(pairs),

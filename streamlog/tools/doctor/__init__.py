@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from streamlog.tools.doctor.checks import judge
 from streamlog.tools.doctor.finding import Finding, Severity
 
 if TYPE_CHECKING:
@@ -24,6 +23,7 @@ async def diagnose(client: Client) -> list[Finding]:
     It takes `survey.TOTAL_TIMEOUT_MS` at most. A dead cluster, a refused login and missing rights are
     findings, not errors.
     """
+    from streamlog.tools.doctor.checks import judge
     from streamlog.tools.doctor.survey import Survey
 
     async with Survey.of(client) as survey:

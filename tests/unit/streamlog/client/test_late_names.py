@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 import subprocess
 import sys
+from importlib import import_module
 
 import pytest
 
@@ -28,3 +31,23 @@ def test_a_name_that_is_not_there() -> None:
     """An AttributeError, as of any module."""
     with pytest.raises(AttributeError, match=r"'streamlog.client' has no attribute 'Produce'"):
         _ = streamlog.client.Produce  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("name", ["ClientError", "Admin", "Producer", "Consumer", "Client"])
+def test_any_name_can_be_the_first_that_is_used(name: str) -> None:
+    program = (
+        f"import streamlog.client as c; c.compiled.codec, c.{name}; from streamlog.client import *"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
+
+
+def test_each_name_is_the_class_that_type_checkers_see() -> None:
+    tree = ast.parse(inspect.getsource(streamlog.client))
+    declared = {
+        each.name: getattr(import_module(node.module), each.name)
+        for node in ast.walk(tree)
+        if isinstance(node, ast.ImportFrom) and node.module
+        for each in node.names
+    }
+    for name in streamlog.client.__all__:
+        assert getattr(streamlog.client, name) is declared[name], name

@@ -11,6 +11,7 @@ import signal
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from multiprocessing import get_context
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
@@ -41,18 +42,26 @@ def _kill(child: BaseProcess) -> None:
     child.join()
 
 
+@dataclass(slots=True, eq=False)
+class _Child:
+    """The supervisor's record of one worker process, and of what the process has reported."""
+
+    process: BaseProcess
+    pipe: Connection
+    held: HeldMessages
+    is_ready: bool = False
+    is_retiring: bool = False
+    is_exiting: bool = False
+
+
 class Supervisor:
     """Starts the worker processes, replaces them, and stops them together."""
 
     def __init__(self, assignment: Assignment, processes: int, say: Callable[[str], None]) -> None:
         self._assignment, self._wanted, self._say = assignment, processes, say
         self._context = get_context("spawn")  # gRPC does not survive a fork.
-        self._children: dict[BaseProcess, Connection] = {}
+        self._children: list[_Child] = []
         self._suspects = Suspects()
-        self._held: dict[BaseProcess, HeldMessages] = {}
-        self._ready: set[BaseProcess] = set()
-        self._retiring: set[BaseProcess] = set()
-        self._exiting: set[BaseProcess] = set()
         self._signals = 0
         self._is_stopping = self._was_announced = False
         self._start_at_s = 0.0
@@ -71,12 +80,12 @@ class Supervisor:
                     self._say("stopping: waiting for running handlers; repeat to end them")
                 self._start_missing()
                 # The timeout is for the signals, whose handler only counts them.
-                wait([each for each in self._children.values() if not each.closed], timeout=0.1)
+                wait([each.pipe for each in self._children if not each.pipe.closed], timeout=0.1)
                 for child in list(self._children):
                     self._attend(child)
         finally:
             for child in self._children:
-                _kill(child)
+                _kill(child.process)
             for number, handler in previous.items():
                 signal.signal(number, handler)
         if self._failure is not None:
@@ -91,7 +100,7 @@ class Supervisor:
     def _stop(self) -> None:
         self._is_stopping = True
         for child in self._children:
-            child.terminate()
+            child.process.terminate()
 
     def _start_missing(self) -> None:
         if self._is_stopping or time.monotonic() < self._start_at_s:
@@ -104,11 +113,11 @@ class Supervisor:
             )
             child.start()
             theirs.close()
-            self._children[child], self._held[child] = ours, held
+            self._children.append(_Child(child, ours, held))
 
-    def _attend(self, child: BaseProcess) -> None:
+    def _attend(self, child: _Child) -> None:
         """Read what a child reports, and deal with its end."""
-        pipe, code = self._children[child], child.exitcode
+        pipe, code = child.pipe, child.process.exitcode
         try:
             while not pipe.closed and pipe.poll():
                 self._on_report(child, pipe.recv())
@@ -117,37 +126,34 @@ class Supervisor:
         if code is None:
             return
         pipe.close()
-        del self._children[child]
-        held = self._held.pop(child)
-        has_crashed = child in self._ready and (code < 0 or child not in self._exiting)
+        self._children.remove(child)
+        has_crashed = child.is_ready and (code < 0 or not child.is_exiting)
         if has_crashed:
-            held.note_crash()
-        is_replaced = has_crashed or child in self._retiring
-        self._ready.discard(child)
-        self._retiring.discard(child)
-        self._exiting.discard(child)
+            child.held.note_crash()
+        is_replaced = has_crashed or child.is_retiring
         if self._is_stopping or self._signals:
             return
         why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
         if is_replaced:
-            self._say(f"note: process {child.pid} {why}; starting another")
+            self._say(f"note: process {child.process.pid} {why}; starting another")
             self._start_at_s = time.monotonic() + RESTART_PAUSE_S
             return
         if self._failure is None:
-            self._say(f"stopping: process {child.pid} {why}")
+            self._say(f"stopping: process {child.process.pid} {why}")
         self._exit_code = EXIT_FAILED if code < 0 else code
         self._stop()
 
-    def _on_report(self, child: BaseProcess, report: Any) -> None:
+    def _on_report(self, child: _Child, report: Any) -> None:
         if report == REPLACE:
-            self._retiring.add(child)
+            child.is_retiring = True
         elif report == EXITING:
-            self._exiting.add(child)
+            child.is_exiting = True
         elif report != READY:
             self._failure = self._failure or CommandFailed(*report)
         else:
-            self._ready.add(child)
-            if len(self._ready) == self._wanted and not self._was_announced:
+            child.is_ready = True
+            ready = sum(each.is_ready for each in self._children)
+            if ready == self._wanted and not self._was_announced:
                 self._was_announced, each = True, self._assignment
                 processes = "1 process" if self._wanted == 1 else f"{self._wanted} processes"
                 handlers = counted(each.concurrency, "handler")

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import Final
 
 from starlette.responses import Response
@@ -16,8 +15,6 @@ from streamlog.client import (
     DeadLetter,
     DeadLetterFilter,
     Series,
-    TopicExists,
-    TopicUnknown,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
 from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
@@ -64,26 +61,13 @@ async def create(visit: Visit) -> Response:
     """Create a queue. Without a topic in the form, it gets a topic of its own name."""
     form = visit.form
     name, named_topic = form["name"].strip(), form["topic"].strip()
-    create_queue = partial(
-        visit.admin.create_queue,
+    is_new = await visit.admin.create_queue(
         name,
         topic=named_topic or name,
         settings={key: form[key].strip() for key in FORM_SETTINGS if form[key].strip()},
         from_end=form["start"] == "end",
+        create_topic=not named_topic,
     )
-    try:
-        is_new = await create_queue()
-    except TopicUnknown:  # The node checks name, settings and permissions first.
-        if named_topic:
-            raise
-        with suppress(TopicExists):
-            await visit.admin.create_topic(name)
-        try:
-            is_new = await create_queue()
-        except ClientError as error:
-            raise ValueError(
-                f"the topic {name} was created, but the queue was not: {error.message}"
-            ) from None
     told = f"Queue {name} was created." if is_new else f"Queue {name} exists already."
     return visit.done(told, "/queue", queue=name)
 

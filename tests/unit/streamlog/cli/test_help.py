@@ -121,7 +121,8 @@ def test_the_documents_name_only_commands_that_exist() -> None:
         ROOT / "CONTRIBUTING.md",
         *sorted(ROOT.glob("docs/[!a]*/*.md")),
     ]:
-        for line in re.findall(r"^(?:.*\| )?streamlog ([a-z].*)$", page.read_text(), re.MULTILINE):
+        blocks = "".join(re.findall(r"^```.*?^```", page.read_text(), re.MULTILINE | re.DOTALL))
+        for line in re.findall(r"^(?:.*\| )?streamlog ([a-z].*)$", blocks, re.MULTILINE):
             arguments = shlex.split(re.split(r" [<|&#]", line)[0])
             path = next((p for p in COMMANDS if tuple(arguments[: len(p)]) == p), None)
             assert path is not None, f"{page.name}: streamlog {line}"

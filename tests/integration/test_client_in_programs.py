@@ -377,3 +377,32 @@ def test_a_cancelled_call_does_not_keep_grpc_at_work(bootstrap, topic) -> None:
     """
     done = program(bootstrap, topic, code)
     assert (done.stdout, done.stderr) == ("0\n", "")
+
+
+@pytest.mark.parametrize("use", ["client.producer().send(T, b'x')", "list(client.read(T))"])
+def test_a_closed_client_disconnects_without_the_garbage_collector(bootstrap, topic, use) -> None:
+    """Otherwise a program that opens many clients in turn runs into the node's connection limit."""
+    code = f"""
+        import gc, os, time
+        from streamlog.client.sync import Client
+        A, T = os.environ["A"], os.environ["T"]
+
+        def connections():
+            port = ":%04X" % int(A.rpartition(":")[2])
+            own = {{os.path.realpath(each.path).rpartition("[")[2][:-1] for each in os.scandir("/proc/self/fd")}}
+            tables = [each for each in ("/proc/net/tcp", "/proc/net/tcp6") if os.path.exists(each)]
+            rows = [line.split() for table in tables for line in open(table)]
+            return sum(row[2].endswith(port) and row[9] in own for row in rows)
+
+        gc.disable()
+        with Client(A) as client:
+            client.producer().send(T, b"first")
+            {use}
+            assert connections()
+        deadline = time.monotonic() + 30
+        while connections() and time.monotonic() < deadline:
+            time.sleep(0.05)
+        print(connections())
+    """
+    done = program(bootstrap, topic, code)
+    assert (done.stdout, done.stderr) == ("0\n", "")

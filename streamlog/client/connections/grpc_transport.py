@@ -202,9 +202,13 @@ async def _wait_to_begin(call: Any) -> None:
     async def begin() -> None:
         await _outcome(call.wait_for_connection())
 
-    beginning = asyncio.ensure_future(begin())
-    call.add_done_callback(lambda _: beginning.cancel())
-    await asyncio.wait((beginning,))
+    # A done callback would form a reference cycle with the call, which keeps the socket open.
+    waits = asyncio.ensure_future(begin()), asyncio.ensure_future(call.code())
+    try:
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for each in waits:
+            each.cancel()
 
 
 class _GrpcChannel:

@@ -9,7 +9,6 @@ Nothing here runs an event loop in the caller's thread, so asynchronous tests ca
 
 from __future__ import annotations
 
-import gc
 import os
 import shutil
 import socket
@@ -160,8 +159,6 @@ class ClusterSupply:
         if (node.pids(), _node_variables()) != self._started_as:
             return False
         try:
-            if _has_clients(node):
-                gc.collect()  # gRPC may keep a closed client's socket until its calls are collected.
             deadline = time.monotonic() + DISCONNECT_WAIT_S
             while _has_clients(node):  # A client that was closed may need a moment to disconnect.
                 if time.monotonic() > deadline:

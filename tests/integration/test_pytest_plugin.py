@@ -70,6 +70,7 @@ def run(pytester, *options):
     return result
 
 
+@pytest.mark.quick
 def test_the_examples_of_the_page(pytester):
     for program in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL):
         (pytester.path / program.partition("\n")[0].removeprefix("# ")).write_text(program)

@@ -47,8 +47,6 @@ PATTERN_STATES_MAX: Final = 2_000
 """The most states in a pattern's automaton, after repetitions are expanded."""
 PATTERN_CACHE_MAX: Final = 1_000
 """The most sets of states that a matcher caches."""
-OFFSET_RETENTION_MS: Final = 7 * 24 * 3_600 * 1_000
-"""Default time that the committed offsets of an empty group are kept."""
 
 
 def room(limit: int, used: int, held: int) -> int:

@@ -25,8 +25,6 @@ TopicView = Topic
 """A topic: topic_id, name, partitions by number, config, routing_epoch."""
 PartitionView = Partition
 """A partition: group_id, replicas (preferred leader first)."""
-NodeView = Node
-"""A node: node_id, address, rack, controller."""
 
 
 class NodeAddresses:

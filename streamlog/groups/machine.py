@@ -13,10 +13,7 @@ from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
 from replication.runtime.machine import Decision
-from replication.runtime.runtime import StateMachineRuntime
 from replication.types import Offset
-
-GroupRuntime = StateMachineRuntime[CoordinatorState, Command, Record]
 
 
 class GroupMachine:

@@ -35,7 +35,6 @@ from streamlog.node.readiness import Phase, Readiness, judge
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
 
-PATHS: Final = ("/metrics", "/healthz", "/readyz")
 PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
 JSON: Final = "application/json; charset=utf-8"
 

@@ -211,11 +211,3 @@ def _read_control(
     except DecodeError as error:
         raise LogCorrupt(group_id, where, f"malformed control record: {error}") from error
     return None, None
-
-
-def read_entry(group_id: GroupId, frame: bytes) -> EntryMeta:
-    """Return `entry_meta` for one frame whose CRC was already checked. Raises LogCorrupt."""
-    try:
-        return entry_meta(group_id, frame, read_header(frame))
-    except CorruptFrame as error:
-        raise LogCorrupt(group_id, "a frame", error.detail) from error

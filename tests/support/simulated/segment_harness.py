@@ -17,7 +17,7 @@ from streamlog.model.batch import (
     iterate_frames,
     read_header,
 )
-from streamlog.storage.entry_codec import read_entry
+from streamlog.storage.entry_codec import entry_meta
 from streamlog.storage.segments.log_recovery import open_log
 from streamlog.storage.segments.log_state import LogState
 from streamlog.storage.segments.segment_directory import SegmentDirectory
@@ -165,7 +165,9 @@ class ModelLog:
 
 
 def metas(entries: Sequence[ModelEntry]) -> list[EntryMeta]:
-    return [read_entry(IDENTITY.group_id, entry.frame) for entry in entries]
+    return [
+        entry_meta(IDENTITY.group_id, entry.frame, read_header(entry.frame)) for entry in entries
+    ]
 
 
 class HarnessClock:

@@ -23,9 +23,13 @@ _COMMON_NAME: Final = re.compile(r"[a-zA-Z0-9._@-]{1,64}")
 
 Directory = Annotated[
     Path,
-    typer.Argument(metavar="DIR", help="Holds the CAs, and a folder for each node and client."),
+    typer.Argument(
+        metavar="DIR", help="The directory with the CAs and a folder for each node and client."
+    ),
 ]
-Days = Annotated[int, number_option(high=DAYS_MAX, meaning="For how long certificates are valid.")]
+Days = Annotated[
+    int, number_option(high=DAYS_MAX, meaning="How many days the certificates are valid.")
+]
 
 
 class Step(StrEnum):
@@ -43,21 +47,24 @@ def init(
         typer.Option(
             "--node",
             metavar="ID=HOST,...",
-            help="A node, with every name and IP address that it is reached by; may be repeated.",
+            help="A node id with every host name and IP address of that node; may be repeated.",
         ),
     ] = None,
     clients: Annotated[
         list[str] | None,
         typer.Option(
-            "--client", metavar="USER", help="A user who logs in by certificate; may be repeated."
+            "--client",
+            metavar="USER",
+            help="A user who logs in with a certificate; may be repeated.",
         ),
     ] = None,
     days: Days = DAYS,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Make CAs, and certificates for nodes and clients.
+    """Create CAs, and certificates for nodes and clients.
 
-    The CAs are valid for ten years. Nothing is overwritten: run it again to add nodes and clients.
+    The CAs are valid for ten years. Existing files are never overwritten, so you can run the
+    command again to add nodes and clients.
     """
     from streamlog.tools.certs import directory
 
@@ -83,8 +90,9 @@ def renew(
     rotate_ca: Annotated[
         Step | None,
         typer.Option(
-            help="Replace the CAs, in three steps: trust new ones too, reissue all keys and"
-            " certificates by them, drop the old ones. Hand the files out after each."
+            help="Run one of the three steps that replace the CAs. trust adds new CAs, "
+            "reissue replaces all keys and certificates with ones that they sign, and "
+            "drop removes the old CAs. Distribute the files after each step."
         ),
     ] = None,
     days: Days = DAYS,
@@ -92,7 +100,8 @@ def renew(
 ) -> None:
     """Renew all certificates, or rotate the CAs.
 
-    Each file is replaced atomically. A renewal keeps keys and names. No node needs a restart.
+    Each file is replaced atomically. A renewal keeps the keys and names. Nodes do not need a
+    restart.
     """
     from streamlog.tools.certs import directory
 
@@ -116,14 +125,15 @@ def show(
     path: Annotated[
         Path,
         typer.Argument(
-            metavar="PATH", help="The directory of 'certs init', a folder of it, or a PEM file."
+            metavar="PATH",
+            help="The directory created by 'certs init', one of its folders, or a PEM file.",
         ),
     ],
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Show certificates, and what is wrong with them.
+    """Show certificates and their problems.
 
-    Exit code 1 when something is wrong, or one is due for renewal.
+    The exit code is 1 if a certificate has a problem or is due for renewal.
     """
     from streamlog.tools.certs.inspection import inspect
 
@@ -165,7 +175,7 @@ def _parse_host(host: str) -> str:
 
 CERTS = Group(
     "certs",
-    "Certificates for TLS: make, renew, check.",
+    "Create, renew and check TLS certificates.",
     Command(
         "init",
         init,

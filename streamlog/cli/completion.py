@@ -86,11 +86,14 @@ def complete_keys(incomplete: str) -> list[str]:
 
 
 TopicName = Annotated[
-    str, typer.Argument(metavar="TOPIC", help="Topic.", autocompletion=complete_topics)
+    str, typer.Argument(metavar="TOPIC", help="Name of the topic.", autocompletion=complete_topics)
 ]
 GroupName = Annotated[
-    str, typer.Argument(metavar="GROUP", help="Group.", autocompletion=complete_groups)
+    str,
+    typer.Argument(
+        metavar="GROUP", help="Name of the consumer group.", autocompletion=complete_groups
+    ),
 ]
 QueueName = Annotated[
-    str, typer.Argument(metavar="QUEUE", help="Queue.", autocompletion=complete_queues)
+    str, typer.Argument(metavar="QUEUE", help="Name of the queue.", autocompletion=complete_queues)
 ]

@@ -26,7 +26,8 @@ CONNECTIONS_MAX: Final = 500
 def console(
     bind: Bind = "127.0.0.1:8080",
     read_only: Annotated[
-        bool, typer.Option("--read-only", help="Refuse every change, whoever logs in.")
+        bool,
+        typer.Option("--read-only", help="Refuse all changes, whatever the user's permissions."),
     ] = False,
     allow_host: Annotated[
         list[str] | None,
@@ -38,7 +39,10 @@ def console(
     ] = None,
     insecure: Annotated[
         bool,
-        typer.Option("--insecure", help="Serve visitors without a login beyond loopback, too."),
+        typer.Option(
+            "--insecure",
+            help="Allow visitors without a login even when --bind is not a loopback address.",
+        ),
     ] = False,
     https_cert_file: CertFile = None,
     https_key_file: KeyFile = None,
@@ -48,15 +52,15 @@ def console(
             "--bootstrap",
             "-b",
             metavar="ADDRESSES",
-            help=f"Nodes of the cluster. Default: {BOOTSTRAP_VARIABLE}, else the profile's, else"
-            f" {DEFAULT}.",
+            help="host:port of one or more nodes, separated by commas. Default: "
+            f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT}.",
         ),
     ] = None,
     profile: Annotated[
         str | None,
         typer.Option(
             metavar="NAME",
-            help="Take addresses and CA from this profile; its login is never used.",
+            help="Use the addresses and the CA of this profile. Its login is never used.",
             autocompletion=complete_profiles,
         ),
     ] = None,
@@ -82,8 +86,9 @@ def console(
 ) -> None:
     """Serve the web console of a cluster until Ctrl-C.
 
-    It shows health, topics, records, groups, queues and rights. The console has no login of its own:
-    each visitor logs in as a user of the cluster, and the nodes decide what that user may do.
+    The console shows health, topics, records, consumer groups, queues and permissions. It has no
+    login of its own. Each visitor logs in as a user of the cluster, and the nodes check that user's
+    permissions.
     """
     from streamlog.adapters import process
 

@@ -23,12 +23,12 @@ from streamlog.node.process.setting_names import flag_of
 
 _HEAD: Final = """# Commands
 
-Generated from `streamlog/cli`; a test fails when it is stale. What all commands have in common (which
-cluster, TLS and login, exit codes, places in a log, templates, JSON) is in [command-line.md](../developers/command-line.md).
+This page lists every command with its options, as `--help` prints them.
+[The command line](../developers/command-line.md) explains what all commands have in common: choosing a cluster, TLS and login, exit codes, positions in a log, templates and JSON output.
 `[CONNECTION]` stands for `--bootstrap`, `--profile` and the [options for TLS and login](../developers/command-line.md#tls-and-login).
 """
-_SETTINGS: Final = """Besides, each setting of [configuration.md](configuration.md) is an option, its name with `-` for
-`.`: `retention.check.ms` is `--retention-check-ms`.
+_SETTINGS: Final = """Every node setting in [Configuration](configuration.md) is also an option. Replace each `.` in its
+name with `-`, so that `retention.check.ms` becomes `--retention-check-ms`.
 """
 _SETTING_FLAGS: Final = frozenset(map(flag_of, NODE_SETTINGS))
 _SETTINGS_MANY: Final = 10

@@ -13,12 +13,15 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.address import is_loopback, split_address
 
 Bind = Annotated[
-    str, typer.Option(metavar="HOST:PORT", help="Where to listen; port 0 is any free one.")
+    str,
+    typer.Option(metavar="HOST:PORT", help="The address to listen on. Port 0 picks a free port."),
 ]
 CertFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Serve HTTPS with this PEM certificate.")
 ]
-KeyFile = Annotated[Path | None, typer.Option(metavar="FILE", help="The key of that certificate.")]
+KeyFile = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="The private key of the HTTPS certificate.")
+]
 
 
 class Endpoint(NamedTuple):

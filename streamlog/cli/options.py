@@ -71,16 +71,23 @@ def timeout_option(meaning: str) -> Any:
 
 
 NodeId = Annotated[int, number_argument("NODE", high=ID_MAX, meaning="Id of the node.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Check only; change nothing.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="Validate the request without changing anything.")
+]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Force = Annotated[
-    bool, typer.Option("--force", help="Although partitions may be without a majority.")
+    bool, typer.Option("--force", help="Proceed even if partitions may lose their majority.")
 ]
 Wait = Annotated[
     bool,
-    typer.Option("--wait/--no-wait", help="Wait until it is carried out, or only until decided."),
+    typer.Option(
+        "--wait/--no-wait", help="Wait until the change is complete, or return once it is accepted."
+    ),
 ]
 Timeout = Annotated[
     int | None,
-    timeout_option("Longest wait; exit code 1 after it, and the cluster goes on. Default: no end."),
+    timeout_option(
+        "How long to wait before exiting with code 1. The cluster continues the change "
+        "anyway. Default: no limit."
+    ),
 ]

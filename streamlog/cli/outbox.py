@@ -25,18 +25,21 @@ def outbox(
         ),
     ] = None,
     table: Annotated[
-        str, typer.Option(metavar="NAME", help="TABLE or SCHEMA.TABLE; case matters.")
+        str,
+        typer.Option(
+            metavar="NAME", help="The table, as TABLE or SCHEMA.TABLE. The name is case-sensitive."
+        ),
     ] = "outbox",
     print_sql: Annotated[
-        bool, typer.Option("--print-sql", help="Print the SQL that creates the table, and end.")
+        bool, typer.Option("--print-sql", help="Print the SQL that creates the table, and exit.")
     ] = False,
     *,
     target: Target,
 ) -> None:
     """Move the rows of a PostgreSQL table into topics.
 
-    Each committed row is stored once, in order per key, and then deleted. It runs until it is
-    stopped; further readers of the table stand by.
+    Each committed row is stored once, in order per key, and then deleted. The command runs until it
+    is stopped. Additional readers of the same table wait as standbys.
     """
     if not (dsn or print_sql):
         raise CommandFailed(

@@ -40,7 +40,7 @@ class Output(StrEnum):
 
 
 OutputOption = Annotated[
-    Output, typer.Option("--output", "-o", help="A table, or JSON for programs.")
+    Output, typer.Option("--output", "-o", help="Print a table, or JSON for programs.")
 ]
 
 

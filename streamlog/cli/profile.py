@@ -50,10 +50,13 @@ def create(
         ),
     ],
     use_it: Annotated[
-        bool, typer.Option("--use", help="Make it the current one; the first one is anyway.")
+        bool,
+        typer.Option(
+            "--use", help="Make it the current profile. The first profile always becomes current."
+        ),
     ] = False,
     replace: Annotated[
-        bool, typer.Option("--replace", help="Change it when it exists already.")
+        bool, typer.Option("--replace", help="Overwrite the profile if it exists.")
     ] = False,
     ca_file: Annotated[str | None, security.option("ca_file")] = None,
     tls: Annotated[bool | None, security.option("tls")] = None,
@@ -65,7 +68,7 @@ def create(
     token_file: Annotated[str | None, security.option("token_file")] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Name a cluster, with the files for its TLS and login."""
+    """Save a cluster's addresses and login under a name."""
     texts = _checked(security.texts_of(locals()))
     profiles.check_name(name)
     addresses = parse_addresses(bootstrap, "--bootstrap")
@@ -120,13 +123,13 @@ def show_profile(
         str | None,
         typer.Argument(
             metavar="[NAME]",
-            help="Default: what commands use now, and why.",
+            help="The profile to show. Default: the cluster that commands use now, and why.",
             autocompletion=complete_profiles,
         ),
     ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Show a profile, or which cluster commands talk to."""
+    """Show a profile, or which cluster commands use."""
     row: dict[str, Any]
     if name is None:
         target = resolve_target(None, None, os.environ)
@@ -143,7 +146,7 @@ def show_profile(
 
 
 def delete(name: Name, yes: Yes = False, output: OutputOption = Output.TABLE) -> None:
-    """Forget a profile; the cluster stays as it is."""
+    """Delete a profile. The cluster is not affected."""
     known = profiles.load(_path())
     rest = known.without(name)
     asyncio.run(confirm(f"forget the profile {name} ({known.bootstraps[name]})?", yes=yes))
@@ -154,7 +157,7 @@ def delete(name: Name, yes: Yes = False, output: OutputOption = Output.TABLE) ->
 
 PROFILE = Group(
     "profile",
-    "Profiles: names for clusters.",
+    "Manage profiles, which are saved connection settings.",
     Command(
         "create",
         create,

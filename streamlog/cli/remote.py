@@ -39,8 +39,8 @@ CONNECTION_OPTIONS: Final = {
             "--bootstrap",
             "-b",
             metavar="ADDRESSES",
-            help="host:port of one or more nodes, separated by commas. Default:"
-            f" {BOOTSTRAP_VARIABLE}, else the profile's, else {DEFAULT}.",
+            help="host:port of one or more nodes, separated by commas. Default: "
+            f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT}.",
         ),
     ],
     "profile": Annotated[
@@ -48,8 +48,8 @@ CONNECTION_OPTIONS: Final = {
         typer.Option(
             "--profile",
             metavar="NAME",
-            help="Cluster by the name 'streamlog profile' knows. Default: STREAMLOG_PROFILE, else"
-            " the current one. The options of 'streamlog profile create' for TLS and login work here, too.",
+            help="The profile to use. Default: STREAMLOG_PROFILE, then the current profile. "
+            "The TLS and login options of 'streamlog profile create' also work here.",
             autocompletion=complete_profiles,
         ),
     ],
@@ -61,7 +61,8 @@ CONNECTION_OPTIONS: Final = {
             "--node-certs-dir",
             metavar="DIR",
             envvar="STREAMLOG_NODE_CERTS_DIR",
-            help="Call as a node, with its certs.dir: on the port for nodes, without a login.",
+            help="Connect as a node, using its certs.dir. This uses the port for nodes and "
+            "needs no login.",
             hidden=True,
         ),
     ],

@@ -26,17 +26,21 @@ Watch = Annotated[
     typer.Option(
         "--watch",
         "-w",
-        help="Again and again, until Ctrl-C: in place on a terminal, else line by line.",
+        help="Keep refreshing until Ctrl-C: in place on a terminal, and as new lines otherwise.",
     ),
 ]
 Interval = Annotated[
     int,
     number_option(
-        "--interval", high=INTERVAL_S_MAX, metavar="SECONDS", meaning="How often, with --watch."
+        "--interval",
+        high=INTERVAL_S_MAX,
+        metavar="SECONDS",
+        meaning="With --watch, the seconds between refreshes.",
     ),
 ]
 Number = Annotated[
-    int | None, number_option("-n", "--number", meaning="With --watch: stop after so many looks.")
+    int | None,
+    number_option("-n", "--number", meaning="With --watch, stop after this many refreshes."),
 ]
 
 SeenT = TypeVar("SeenT")

@@ -16,7 +16,7 @@ _BY_WORD: Final = {each.name.lower().replace("_", "-"): each for each in Operati
 
 Principal = Annotated[
     str,
-    typer.Argument(metavar="PRINCIPAL", help="A user's name, Role:NAME, or '*' for all users."),
+    typer.Argument(metavar="PRINCIPAL", help="A user name, Role:NAME, or '*' for all users."),
 ]
 Topics = Annotated[
     list[str] | None,
@@ -36,20 +36,22 @@ Groups = Annotated[
         autocompletion=complete_groups,
     ),
 ]
-Cluster = Annotated[bool, typer.Option("--cluster", help="The cluster: its nodes, users and ACLs.")]
-Prefix = Annotated[bool, typer.Option("--prefix", help="All names that begin with those given.")]
+Cluster = Annotated[
+    bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
+]
+Prefix = Annotated[
+    bool, typer.Option("--prefix", help="Match every name that begins with a given name.")
+]
 Operations = Annotated[
     list[str] | None,
     typer.Option(
         "--operation",
         metavar="NAMES",
-        help=f"Separated by commas, or repeated: {', '.join(_BY_WORD)}.",
+        help=f"Operations, separated by commas or repeated: {', '.join(_BY_WORD)}.",
     ),
 ]
-AsProducer = Annotated[bool, typer.Option("--producer", help="Short for write on the topics.")]
-AsConsumer = Annotated[
-    bool, typer.Option("--consumer", help="Short for read on the topics and groups.")
-]
+AsProducer = Annotated[bool, typer.Option("--producer", help="Shorthand for --operation write.")]
+AsConsumer = Annotated[bool, typer.Option("--consumer", help="Shorthand for --operation read.")]
 
 
 def principal_of(text: str) -> str:

@@ -68,15 +68,17 @@ def delete(
     words: Operations = None,
     producer: AsProducer = False,
     consumer: AsConsumer = False,
-    deny: Annotated[bool, typer.Option("--deny", help="ACLs that deny, not allow.")] = False,
+    deny: Annotated[
+        bool, typer.Option("--deny", help="Delete deny ACLs instead of allow ACLs.")
+    ] = False,
     force: Force = False,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Delete ACLs, named as they were added.
+    """Delete ACLs.
 
-    When one of them does not exist, none is deleted. Another ACL may still allow the same:
-    'streamlog access check' tells.
+    Give the same options that added them. If one of them does not exist, none is deleted. Another
+    ACL may still allow the same operation, which 'streamlog access check' shows.
     """
     on = resources_of(topics, groups, cluster)
     acls = acls_of(
@@ -88,14 +90,15 @@ def delete(
 async def list_acls(
     admin: Admin,
     principal: Annotated[
-        str | None, typer.Argument(metavar="[PRINCIPAL]", help="Only the ACLs that name it.")
+        str | None,
+        typer.Argument(metavar="[PRINCIPAL]", help="List only the ACLs of this principal."),
     ] = None,
     topics: Topics = None,
     groups: Groups = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """List ACLs: all, or those that apply to some resources."""
+    """List all ACLs, or those that apply to given resources."""
     resources = resources_of(topics, groups, cluster, needed=False)
     rows = [
         row_of(acl)
@@ -114,12 +117,12 @@ def _applies(acl: Acl, resource: Resource) -> bool:
 
 COMMANDS = Group(
     "acl",
-    "ACLs: who may do what.",
+    "Manage access control lists (ACLs).",
     Command(
         "allow",
         _adding(
-            "Allow operations on topics, groups or the cluster.\n\n"
-            "Read, write, delete and alter include describe. What no ACL allows is denied.",
+            "Allow operations on topics, groups or the cluster.\n\nRead, write, delete "
+            "and alter include describe. An operation that no ACL allows is denied.",
             deny=False,
         ),
         "streamlog acl allow shop --producer --topic orders",
@@ -128,7 +131,7 @@ COMMANDS = Group(
     ),
     Command(
         "deny",
-        _adding("Deny operations, whatever other ACLs allow.", deny=True),
+        _adding("Deny operations, even if other ACLs allow them.", deny=True),
         "streamlog acl deny Role:analysts --operation all --topic sales.cards",
     ),
     Command("list", list_acls, "streamlog acl list alice", "streamlog acl list --topic orders"),

@@ -24,7 +24,8 @@ Alter = Callable[["Admin", bool], Awaitable["AccessChange"]]
 """Makes the change; with True it only tells what would change."""
 
 Force = Annotated[
-    bool, typer.Option("--force", help="Although you could not change access afterwards.")
+    bool,
+    typer.Option("--force", help="Make the change even if it leaves you unable to manage access."),
 ]
 
 

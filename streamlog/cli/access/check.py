@@ -29,7 +29,8 @@ async def check(
         typer.Option(
             "--user",
             metavar="NAME",
-            help="Whom it is about; here --login says who logs in. Default: all whom an ACL names.",
+            help="The user to check. In this command, use --login to log in. Default: every "
+            "principal that an ACL names.",
         ),
     ] = "",
     topics: Topics = None,
@@ -39,7 +40,7 @@ async def check(
 ) -> None:
     """Show who may do what with a resource, and why.
 
-    The resource need not exist. Roles that a JWT brings along are not known here.
+    The resource does not have to exist. Roles that come from a JWT are not taken into account.
     """
     rows = [
         {
@@ -60,7 +61,7 @@ async def check(
 
 
 async def whoami(admin: Admin, output: OutputOption = Output.TABLE) -> None:
-    """Show whom the cluster takes you for."""
+    """Show the identity that you are logged in with."""
     identity = await admin.who_am_i()
     row = {**asdict(identity), "roles": names_cell(list(identity.roles))}
     say(table([row]), row, output)
@@ -68,7 +69,7 @@ async def whoami(admin: Admin, output: OutputOption = Output.TABLE) -> None:
 
 COMMANDS = Group(
     "access",
-    "Who may do what, and who you are.",
+    "Check permissions and show your identity.",
     Command(
         "check",
         check,

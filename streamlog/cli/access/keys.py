@@ -40,16 +40,22 @@ def create(
     name: UserName,
     expires_in: Annotated[
         int | None,
-        typer.Option(metavar="TIME", parser=_lifetime_ms, help="Like 12h or 90d. Default: never."),
+        typer.Option(
+            metavar="TIME",
+            parser=_lifetime_ms,
+            help="How long the key is valid, such as 12h or 90d. Default: forever.",
+        ),
     ] = None,
-    description: Annotated[str, typer.Option(metavar="TEXT", help="What it is for.")] = "",
+    description: Annotated[
+        str, typer.Option(metavar="TEXT", help="A note on the key's purpose.")
+    ] = "",
     save_to: SaveTo = None,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Create an API key that has the rights of a user.
+    """Create an API key with the permissions of a user.
 
-    Clients take its token from a file (--token-file). The cluster keeps only a hash of it.
+    Clients read its token from a file (--token-file). The cluster stores only a hash of the token.
     """
     key, token = new_api_key(name, secrets.token_bytes(API_KEY_RANDOM_BYTES))
     until_ms = time.time_ns() // 1_000_000 + expires_in if expires_in else 0
@@ -59,7 +65,9 @@ def create(
 
 async def list_keys(
     admin: Admin,
-    name: Annotated[str | None, typer.Argument(metavar="[USER]", help="Only its keys.")] = None,
+    name: Annotated[
+        str | None, typer.Argument(metavar="[USER]", help="List only this user's keys.")
+    ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List API keys."""
@@ -71,13 +79,14 @@ async def list_keys(
 def delete(
     target: Target,
     ids: Annotated[
-        list[str], typer.Argument(metavar="KEY...", help="Ids, as 'streamlog key list' shows them.")
+        list[str],
+        typer.Argument(metavar="KEY...", help="Key ids, as shown by 'streamlog key list'."),
     ],
     yes: Yes = False,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Revoke API keys; their streams end."""
+    """Revoke API keys and end the streams that use them."""
     if not all(re.fullmatch("[0-9a-f]{16}", each) for each in ids):
         # Neither shown nor sent: it may be a whole token.
         raise CommandFailed(
@@ -88,7 +97,7 @@ def delete(
 
 COMMANDS = Group(
     "key",
-    "API keys: tokens for programs.",
+    "Manage API keys, the tokens that programs log in with.",
     Command("create", create, "streamlog key create shop --expires-in 90d --save-to shop.key"),
     Command("list", list_keys, "streamlog key list", "streamlog key list shop -o json"),
     Command("delete", delete, "streamlog key delete 3f9c2a7d51e08b64"),

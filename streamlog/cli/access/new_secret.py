@@ -20,7 +20,7 @@ SaveTo = Annotated[
     Path | None,
     typer.Option(
         metavar="FILE",
-        help="Write the secret to a new file that only you can read. Default: show it, once.",
+        help="Write the secret to a new file that only you can read. Default: print it once.",
     ),
 ]
 

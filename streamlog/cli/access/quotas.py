@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 BYTES_PER_SECOND_MAX: Final = 1 << 40
 
 _User = Annotated[
-    str, typer.Argument(metavar="USER", help="Or '*': each user without a quota of its own.")
+    str,
+    typer.Argument(
+        metavar="USER", help="A user name, or '*' for every user without a quota of its own."
+    ),
 ]
 
 
@@ -44,17 +47,19 @@ def _number(meaning: str) -> Any:
 def set_quota(
     target: Target,
     name: _User,
-    produce: Annotated[int | None, _size("Bytes a second that it writes, like 10MiB.")] = None,
-    fetch: Annotated[int | None, _size("Bytes a second that it reads.")] = None,
-    calls: Annotated[int | None, _number("Calls a second.")] = None,
-    changes: Annotated[int | None, _number("Changes of the metadata a second.")] = None,
+    produce: Annotated[
+        int | None, _size("Bytes per second that the user may write, such as 10MiB.")
+    ] = None,
+    fetch: Annotated[int | None, _size("Bytes per second that the user may read.")] = None,
+    calls: Annotated[int | None, _number("Calls per second.")] = None,
+    changes: Annotated[int | None, _number("Metadata changes per second.")] = None,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Limit what a user may use of each node.
+    """Set a user's rate limits on each node.
 
-    0 is unlimited. Rates that are not named stay as they are in the user's own quota; those of '*'
-    do not apply to a user that has one.
+    0 means unlimited. Rates that you leave out keep their value in the user's own quota. The quota
+    of '*' does not apply to a user that has its own.
     """
     wanted = (produce, fetch, calls, changes)
     if all(rate is None for rate in wanted):
@@ -78,13 +83,13 @@ async def list_quotas(admin: Admin, output: OutputOption = Output.TABLE) -> None
 def delete(
     target: Target, name: _User, dry_run: DryRun = False, output: OutputOption = Output.TABLE
 ) -> None:
-    """Delete a user's quota; that of '*' applies then."""
+    """Delete a user's quota, so that the quota of '*' applies."""
     change(target, altering(remove=[Quota(name)]), output, dry_run=dry_run)
 
 
 COMMANDS = Group(
     "quota",
-    "Quotas: how much a user may use.",
+    "Manage the rate limits of users.",
     Command(
         "set",
         set_quota,

@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 _Role = Annotated[str, typer.Argument(metavar="ROLE", help="Name of the role.")]
 _Users = Annotated[
     list[str],
-    typer.Argument(metavar="USER...", help="One or several; of the OpenID provider: oidc:NAME."),
+    typer.Argument(
+        metavar="USER...",
+        help="One or more users. Write oidc:NAME for a user of the OpenID provider.",
+    ),
 ]
 
 
@@ -58,7 +61,7 @@ def assign(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Give users a role, which need not exist before."""
+    """Give users a role, creating the role if necessary."""
     members = [RoleMember(role, user) for user in users]
     change(target, altering(put=members, force=force), output, dry_run=dry_run)
 
@@ -71,7 +74,7 @@ def unassign(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Take a role from users."""
+    """Remove a role from users."""
     members = [RoleMember(role, user) for user in users]
     change(target, altering(remove=members, force=force), output, dry_run=dry_run)
 
@@ -84,7 +87,7 @@ def delete(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Take a role from all users, and delete its ACLs."""
+    """Remove a role from all users, and delete its ACLs."""
 
     async def alter(admin: Admin, dry: bool) -> AccessChange:
         roles = await _roles(admin)
@@ -97,7 +100,7 @@ def delete(
 
 COMMANDS = Group(
     "role",
-    "Roles: users that share ACLs.",
+    "Manage roles, which let users share ACLs.",
     Command("list", list_roles, "streamlog role list"),
     Command("assign", assign, "streamlog role assign analysts alice bob"),
     Command("unassign", unassign, "streamlog role unassign analysts bob"),

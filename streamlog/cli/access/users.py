@@ -42,11 +42,15 @@ LIST_QUEUES_S: Final = 3
 UserName = Annotated[str, typer.Argument(metavar="USER", help="Name of the user.")]
 _FromFile = Annotated[
     Path | None,
-    typer.Option("--new-password-file", metavar="FILE", help="Take the password from a file."),
+    typer.Option("--new-password-file", metavar="FILE", help="Read the password from a file."),
 ]
 _Prompt = Annotated[bool, typer.Option("--prompt", help="Ask for the password at the terminal.")]
 _Without = Annotated[
-    bool, typer.Option("--no-password", help="None: it logs in by API key or certificate only.")
+    bool,
+    typer.Option(
+        "--no-password",
+        help="Set no password. The user can then log in only with an API key or a certificate.",
+    ),
 ]
 
 
@@ -56,7 +60,8 @@ def create(
         str, typer.Argument(metavar="USER", help="1 to 128 characters of [a-zA-Z0-9._@-].")
     ],
     roles: Annotated[
-        list[str] | None, typer.Option("--role", metavar="ROLE", help="Its role; may be repeated.")
+        list[str] | None,
+        typer.Option("--role", metavar="ROLE", help="Give the user this role; may be repeated."),
     ] = None,
     save_to: SaveTo = None,
     from_file: _FromFile = None,
@@ -67,7 +72,7 @@ def create(
 ) -> None:
     """Create a user, by default with a generated password.
 
-    It may do nothing until an ACL allows it, or one of its roles.
+    The user has no permissions until an ACL grants them to the user or to one of its roles.
     """
     password, secret = _password(name, save_to, from_file, prompt, without)
     change(
@@ -92,7 +97,7 @@ def set_password(
 ) -> None:
     """Replace a user's password, by default with a generated one.
 
-    Sessions and streams of the old password end. API keys stay.
+    Sessions and streams that were opened with the old password end. API keys remain valid.
     """
     password, secret = _password(name, save_to, from_file, prompt, without)
     change(
@@ -154,7 +159,7 @@ async def list_users(admin: Admin, output: OutputOption = Output.TABLE) -> None:
 async def describe(admin: Admin, name: UserName, output: OutputOption = Output.TABLE) -> None:
     """Show a user's roles, API keys, ACLs and quota.
 
-    The ACLs of its roles and those for all users are among them.
+    The ACLs include those of the user's roles and those that apply to all users.
     """
     entries = await admin.describe_access()
     users = {user.name: user for user in only(User, entries)}
@@ -181,8 +186,8 @@ def delete(
 ) -> None:
     """Delete a user with its API keys, roles, ACLs and quota.
 
-    Its sessions and streams end, and its certificates are refused. Its queues and its scheduled
-    messages are held.
+    The user's sessions and streams end, and its certificates are refused. Its queues and scheduled
+    messages are no longer delivered.
     """
     remove = altering(remove=[User(name)], force=force)
 
@@ -211,7 +216,7 @@ async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
 
 COMMANDS = Group(
     "user",
-    "Users and their passwords.",
+    "Manage users and their passwords.",
     Command(
         "create",
         create,

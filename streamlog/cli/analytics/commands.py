@@ -50,7 +50,7 @@ _SUFFIXES: Final = {
     ".ndjson": FileFormat.JSONL,
 }
 _RAW_CSV: Final = (
-    "In csv, text that a spreadsheet would compute gets a ' before it; not in raw-csv."
+    "csv puts a ' before text that a spreadsheet would treat as a formula, and raw-csv does not."
 )
 
 From = Annotated[
@@ -58,8 +58,8 @@ From = Annotated[
     typer.Option(
         "--from",
         metavar="PLACE",
-        help=f"Where to begin: {PLACES}. A colon and another place behind it say where to stop:"
-        " 100:200, -2h:-1h; else at what is the end now.",
+        help=f"Where to start: {PLACES}. Add a colon and a second position to set where to "
+        "stop, as in 100:200 or -2h:-1h. Otherwise reading stops at the current end.",
     ),
 ]
 Values = Annotated[
@@ -67,17 +67,18 @@ Values = Annotated[
     typer.Option(
         "--values",
         metavar="FORM",
-        help="bytes: the column 'value'. json: a column for each field, with types that a first pass"
-        " finds. json:id=int64,city=string: only these fields, in one pass."
-        " protobuf:FILE:MESSAGE: the fields of a message, in a file that 'protoc --include_imports"
-        " -o FILE' wrote.",
+        help="How values become columns. bytes: a single column, 'value'. json: one column "
+        "per field, with types inferred in a first pass. json:id=int64,city=string: only "
+        "these fields, in one pass. protobuf:FILE:MESSAGE: the fields of a message, from "
+        "a file written by 'protoc --include_imports -o FILE'.",
     ),
 ]
 KeepInvalid = Annotated[
     bool,
     typer.Option(
         "--keep-invalid",
-        help="Put a value that does not fit into the column 'invalid_value', instead of stopping.",
+        help="Put a value that does not match --values into the column 'invalid_value' "
+        "instead of stopping.",
     ),
 ]
 
@@ -90,7 +91,9 @@ def export(
     to: Annotated[Path, typer.Option("--to", metavar="FILE", help="The file to write.")],
     file_format: Annotated[
         FileFormat | None,
-        typer.Option("--format", help=f"Default: as the file's name ends. {_RAW_CSV}"),
+        typer.Option(
+            "--format", help=f"The file format. Default: chosen by the file's extension. {_RAW_CSV}"
+        ),
     ] = None,
     start: From = "start",
     partitions: Annotated[
@@ -111,10 +114,11 @@ def export(
     *,
     target: Target,
 ) -> None:
-    """Write topics to a file: Parquet, CSV or JSON lines.
+    """Export topics to a Parquet, CSV or JSON Lines file.
 
-    The file appears when it is complete. Until then the work is in FILE.streamlog-partial, and
-    whatever stops it, the same command resumes it: the file has each record once.
+    The file appears only when it is complete. Until then the data is kept in
+    FILE.streamlog-partial. If the export is interrupted, run the same command to resume it. The
+    file contains each record once.
     """
     file_format = file_format or _SUFFIXES.get(to.suffix.lower())
     if file_format is None:
@@ -147,14 +151,14 @@ def export(
 
 
 def query(
-    sql: Annotated[str, typer.Argument(metavar="SQL", help="In the dialect of DuckDB.")],
+    sql: Annotated[str, typer.Argument(metavar="SQL", help="The query, in DuckDB's dialect.")],
     start: From = "start",
     value_form: Values = "json",
     keep_invalid: KeepInvalid = False,
     output: Annotated[
         ResultFormat,
         typer.Option(
-            "--output", "-o", help=f"A table, CSV, or JSON with an object a line. {_RAW_CSV}"
+            "--output", "-o", help=f"Print a table, CSV, or one JSON object per line. {_RAW_CSV}"
         ),
     ] = ResultFormat.TABLE,
     *,
@@ -163,11 +167,11 @@ def query(
     """Run SQL over topics.
 
     Each topic is a table with the columns topic, partition, "offset", timestamp, key and headers,
-    and the fields of its values. 'show tables' lists the topics, and 'describe TOPIC' lists the
+    plus the fields of its values. 'show tables' lists the topics, and 'describe TOPIC' lists the
     columns of one. Names with a hyphen or a dot need double quotes.
 
-    Records are streamed through DuckDB on this machine. WHERE does not shorten the reading; --from
-    does.
+    Records are streamed through DuckDB on this machine. A WHERE clause does not reduce how much is
+    read, so use --from for that.
     """
     _require("query", "pyarrow", "duckdb")
     from streamlog.cli.analytics.results import print_rows

@@ -25,12 +25,17 @@ PERCENTILES = {"p50": 0.50, "p95": 0.95, "p99": 0.99, "max": 1.0}
 
 Topic = Annotated[
     str,
-    typer.Option("--topic", "-t", metavar="TOPIC", help="Topic.", autocompletion=complete_topics),
+    typer.Option(
+        "--topic", "-t", metavar="TOPIC", help="Name of the topic.", autocompletion=complete_topics
+    ),
 ]
 Seconds = Annotated[
     int | None,
     typer.Option(
-        "--seconds", metavar="N", parser=whole_number(1, SECONDS_MAX), help="Stop after so long."
+        "--seconds",
+        metavar="N",
+        parser=whole_number(1, SECONDS_MAX),
+        help="Stop after this many seconds.",
     ),
 ]
 Records = Annotated[
@@ -40,7 +45,7 @@ Records = Annotated[
         "-n",
         metavar="N",
         parser=whole_number(1, RECORDS_MAX),
-        help="Stop after so many records.",
+        help="Stop after this many records.",
     ),
 ]
 
@@ -54,7 +59,8 @@ def bench_produce(
         typer.Option(
             metavar="N",
             parser=whole_number(1, RECORD_BYTES_MAX),
-            help="Bytes of each value: hexadecimal digits, which zstd halves.",
+            help="The size of each value in bytes. Values are hexadecimal digits, which zstd "
+            "compresses to half their size.",
         ),
     ] = 100,
     rate: Annotated[
@@ -62,16 +68,19 @@ def bench_produce(
         typer.Option(
             metavar="N",
             parser=whole_number(1, RATE_MAX),
-            help="At most so many records a second, evenly. Default: as fast as it goes.",
+            help="Send at most this many records per second, evenly spaced. Default: no limit.",
         ),
     ] = None,
-    compression: Annotated[Compression, typer.Option(help="Of the batches.")] = Compression.ZSTD,
+    compression: Annotated[
+        Compression, typer.Option(help="How batches are compressed.")
+    ] = Compression.ZSTD,
     acks_latency: Annotated[
         bool,
         typer.Option(
             "--acks-latency",
-            help="Measure the time from when each record is due, by --rate, to its acknowledgement;"
-            " without --rate, from sending it, and most of that is waiting in the client.",
+            help="Measure the time until each record is acknowledged. With --rate, it counts "
+            "from when the record is due. Without --rate, it counts from when the record "
+            "is sent, and is mostly time spent waiting in the client.",
         ),
     ] = False,
     create: Annotated[
@@ -79,17 +88,17 @@ def bench_produce(
         typer.Option(
             metavar="PARTITIONS",
             parser=whole_number(1, PARTITIONS_MAX),
-            help="Create the topic, with so many partitions, when it is not there.",
+            help="Create the topic with this many partitions if it does not exist.",
         ),
     ] = None,
     output: OutputOption = Output.TABLE,
     *,
     target: Target,
 ) -> None:
-    """Write records and tell how fast that went.
+    """Write records and report the throughput.
 
-    They stay in the topic. Without --records and --seconds it takes 10 seconds; the clock stops
-    when the last record is acknowledged.
+    The records stay in the topic. Without --records or --seconds, the command runs for 10 seconds.
+    The measurement ends when the last record is acknowledged.
     """
     limits = Limits(records, SECONDS_DEFAULT if records is None and seconds is None else seconds)
     latencies = Latencies() if acks_latency else None
@@ -140,9 +149,10 @@ def bench_consume(
     *,
     target: Target,
 ) -> None:
-    """Read a topic from its start and tell how fast that went.
+    """Read a topic from its start and report the throughput.
 
-    It stops at the end of the topic, if it gets so far. The clock stops at the last record.
+    The command stops at the end of the topic, or earlier at --records or --seconds. The measurement
+    ends at the last record.
     """
 
     async def work() -> dict[str, Any]:
@@ -197,7 +207,7 @@ def _show(result: dict[str, Any], output: Output) -> None:
 
 BENCH = Group(
     "bench",
-    "Measure: produce, consume.",
+    "Measure produce and consume throughput.",
     Command(
         "produce",
         bench_produce,

@@ -22,23 +22,32 @@ def bundle(
     target: Target,
     to: Annotated[
         Path | None,
-        typer.Option("--to", metavar="FILE", help="Default: streamlog-debug-TIME.zip."),
+        typer.Option(
+            "--to", metavar="FILE", help="The file to write. Default: streamlog-debug-TIME.zip."
+        ),
     ] = None,
     logs: Annotated[
         list[Path] | None,
-        typer.Option("--log", metavar="FILE", help="Add the end of a node's log; may be repeated."),
+        typer.Option(
+            "--log", metavar="FILE", help="Include the end of this node log; may be repeated."
+        ),
     ] = None,
     configs: Annotated[
         list[Path] | None,
-        typer.Option("--config", metavar="FILE", help="Add a node's settings; may be repeated."),
+        typer.Option(
+            "--config",
+            metavar="FILE",
+            help="Include the settings in this node configuration file; may be repeated.",
+        ),
     ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Collect a report for whoever helps you, without secrets.
+    """Collect diagnostics in a ZIP file, without secrets.
 
-    A ZIP file with the doctor's findings, nodes, replicas, topics, groups, queues and the last hour's
-    traffic. It has names and addresses, but no passwords, tokens, keys or records. What a sick
-    cluster does not tell is listed in the file, and the rest is collected all the same.
+    The file contains the doctor's findings, the nodes, replicas, topics, consumer groups and
+    queues, and the last hour's traffic. It includes names and addresses, but no passwords, tokens,
+    keys or records. If the cluster cannot answer some requests, the file lists them and contains
+    the rest.
     """
     from streamlog.tools import debug_bundle
     from streamlog.tools.certs import files

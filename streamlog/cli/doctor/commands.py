@@ -15,7 +15,7 @@ DOCTOR: Final = Command(
 )
 DEBUG: Final = Group(
     "debug",
-    "Reports for whoever helps you.",
+    "Collect diagnostics for a bug report.",
     Command(
         "bundle",
         bundle.bundle,

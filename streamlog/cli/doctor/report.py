@@ -32,16 +32,17 @@ def doctor(
     context: typer.Context,
     target: Target,
     fail_on: Annotated[
-        Severity, typer.Option(help="A finding this bad, or worse, makes the exit code 1.")
+        Severity, typer.Option(help="Exit with code 1 if a finding has at least this severity.")
     ] = Severity.WARNING,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Say what is wrong, why it matters, and how to mend it.
+    """Find problems in a cluster and explain how to fix them.
 
-    Looks at nodes, partitions, certificates, consumer groups and queues, and prints the worst first.
-    It changes nothing. A cluster that does not answer is a finding, too.
+    The command checks nodes, partitions, certificates, consumer groups and queues, and prints the
+    most severe findings first. It changes nothing. An unreachable cluster is also reported as a
+    finding.
 
-    Exit code 0: nothing was found, or only notices; 1: something is critical, or a warning.
+    By default the exit code is 1 if there is a warning or a critical finding, and 0 otherwise.
     """
     from streamlog.client import Client
 

@@ -23,29 +23,34 @@ def sqs(
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="API keys of 'streamlog key create', one a line. Clients sign with them, and have"
-            " their rights. Changes count within seconds.",
+            help="A file of API keys from 'streamlog key create', one per line. Clients sign "
+            "requests with a key and get its permissions. Changes to the file take "
+            "effect within seconds.",
         ),
     ] = None,
     no_signatures: Annotated[
         bool,
         typer.Option(
             "--no-signatures",
-            help="For development: any credentials will do, and all have the gateway's own login.",
+            help="For development: accept any credentials, and run all requests with the "
+            "gateway's own login.",
         ),
     ] = False,
     insecure: Annotated[
-        bool, typer.Option("--insecure", help="Allow --no-signatures beyond loopback.")
+        bool,
+        typer.Option(
+            "--insecure", help="Allow --no-signatures even when --bind is not a loopback address."
+        ),
     ] = False,
     https_cert_file: CertFile = None,
     https_key_file: KeyFile = None,
     *,
     target: Target,
 ) -> None:
-    """Serve the APIs of Amazon SQS and SNS.
+    """Serve the Amazon SQS and SNS APIs.
 
-    AWS's SDKs and command line reach it by its endpoint URL. All state is in the cluster, so any
-    number of gateways may run beside each other.
+    Give the gateway's URL to the AWS SDKs or the AWS CLI as their endpoint URL. All state is stored
+    in the cluster, so you can run any number of gateways.
     """
     if bool(keys_file) == no_signatures:
         raise CommandFailed(

@@ -9,7 +9,7 @@ from streamlog.cli.groups.reset import reset
 
 GROUP = Group(
     "group",
-    "Consumer groups: list, describe, reset, delete.",
+    "Inspect, reset and delete consumer groups.",
     Command(
         "list",
         list_groups,

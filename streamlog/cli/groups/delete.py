@@ -27,9 +27,10 @@ async def delete(
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Delete a group that has no members.
+    """Delete a consumer group that has no members.
 
-    Its committed offsets go with it. Readers that join a group of this name later begin where their own policy says.
+    Its committed offsets are deleted too. Consumers that later join a group of this name start at
+    their own configured position.
     """
     found = await admin.describe_group(group, lag=False)
     if found.members:
@@ -57,9 +58,9 @@ async def delete_offsets(
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Delete offsets of a group in topics that it left.
+    """Delete a group's offsets in topics it no longer reads.
 
-    None of its members may subscribe to them.
+    No member of the consumer group may be subscribed to these topics.
     """
     choices = parse_topics(topics or [])
     if not choices:

@@ -33,7 +33,8 @@ class DescribeOutput(StrEnum):
 async def list_groups(
     admin: Admin,
     lag: Annotated[
-        bool, typer.Option("--lag", help="Also their lag: asks for each group by itself.")
+        bool,
+        typer.Option("--lag", help="Also show the lag. This needs an extra request per group."),
     ] = False,
     watched: Watch = False,
     interval: Interval = 2,
@@ -42,8 +43,8 @@ async def list_groups(
 ) -> None:
     """List consumer groups.
 
-    A group is EMPTY when it has no members, and its committed offsets are kept for a while; RECONCILING
-    while partitions are on their way from one member to another; else STABLE.
+    A group is EMPTY when it has no members. Its committed offsets are then kept for a limited time.
+    It is RECONCILING while partitions move between members, and STABLE otherwise.
     """
     _check_watch(watched, number)
 
@@ -104,17 +105,20 @@ async def describe(
     number: Number = None,
     output: Annotated[
         DescribeOutput,
-        typer.Option("--output", "-o", help="A table; JSON or CSV for programs and 'group reset'."),
+        typer.Option(
+            "--output", "-o", help="Print a table, or JSON or CSV for programs and 'group reset'."
+        ),
     ] = DescribeOutput.TABLE,
 ) -> None:
-    """Show a group: lag, members, committed offsets, rebalances.
+    """Show a group's lag, members, offsets and rebalances.
 
-    The lag counts offsets from the oldest unread record to the end; its time is the age of that
-    record. What somebody should look at comes first: a member that handles nothing, a partition
-    that nobody owns, a topic that is not there. A record is named as the cause only when
-    a member reports that it holds that record.
+    The lag is the number of offsets from the oldest unread record to the end, and the lag time is
+    the age of that record. Problems are listed first, such as a member that makes no progress, a
+    partition without an owner, or a missing topic. A record is named as the cause only when a
+    member reports that it holds that record.
 
-    With --watch the lag is shown as it moves, the worst partitions first, with its change a second.
+    With --watch, the command keeps showing the lag and its change per second, with the largest lag
+    first.
     """
     _check_watch(watched, number)
     if output is DescribeOutput.CSV:

@@ -44,7 +44,7 @@ async def reset(
         typer.Option(
             "--to",
             metavar="PLACE",
-            help=f"To a place: {PLACES}.",
+            help=f"Move to this position: {PLACES}.",
         ),
     ] = None,
     shift: Annotated[
@@ -52,8 +52,9 @@ async def reset(
         typer.Option(
             "--shift",
             metavar="±N",
-            help="By so many offsets from where the group stands, as far as the log reaches: -100"
-            " reads again, +100 skips. Control batches take some offsets; --to -100 counts records.",
+            help="Move by this many offsets from the committed offset, within the bounds of "
+            "the log: -100 rereads, and +100 skips. Control batches also use offsets, so "
+            "use --to -100 to count records.",
         ),
     ] = None,
     from_file: Annotated[
@@ -61,31 +62,38 @@ async def reset(
         typer.Option(
             "--from-file",
             metavar="FILE",
-            help="To the offsets in a file, as 'group describe -o json' or '-o csv' writes it, or"
-            " lines of topic,partition,offset; '-': standard input.",
+            help="Move to the offsets in a file. It holds the output of 'group describe -o "
+            "json' or '-o csv', or lines of topic,partition,offset. '-' reads standard "
+            "input.",
         ),
     ] = None,
     create: Annotated[
         bool,
-        typer.Option("--create", help="Make the group when there is none of this name."),
+        typer.Option("--create", help="Create the consumer group if it does not exist."),
     ] = False,
     execute: Annotated[
         bool,
-        typer.Option("--yes", "--execute", "-y", help="Do it; without this it is only shown."),
+        typer.Option(
+            "--yes",
+            "--execute",
+            "-y",
+            help="Apply the change. Without this option it is only shown.",
+        ),
     ] = False,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Set committed offsets, to read again or to skip.
+    """Set committed offsets, to reread or skip records.
 
-    Without --yes it is only shown what would change. Without --topic it is about every partition
-    that the group subscribes to or has committed an offset of.
+    Without --yes, the command only shows what would change. Without --topic, it applies to every
+    partition that the consumer group subscribes to or has a committed offset for. An offset outside
+    the log is refused.
 
-    It can be done while members read: whoever owns one of the partitions loses it, and is given it
-    anew at the new offset; what it was about to commit is refused. An offset that the log does
-    not have is refused. Members of Kafka's classic protocol must be stopped first.
+    Members can keep running. The owner of an affected partition loses it and gets it back at the
+    new offset, and its pending commit is refused. Members that use Kafka's classic protocol must be
+    stopped first.
 
-    What is printed with -o json can be given to --from-file: that puts back what was before.
+    To undo a reset, save its -o json output and pass that to --from-file.
     """
     from streamlog.client.operate.places import planned
 

@@ -26,7 +26,9 @@ NOTES_REMEMBERED: Final = 20_000
 
 
 def kafka(
-    topics: Annotated[list[str], typer.Argument(metavar="TOPIC...", help="Kafka's topics.")],
+    topics: Annotated[
+        list[str], typer.Argument(metavar="TOPIC...", help="The Kafka topics to copy.")
+    ],
     source: Annotated[
         str,
         typer.Option(
@@ -37,13 +39,17 @@ def kafka(
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="TLS and SASL for Kafka: a properties file of its tools or of kcat.",
+            help="The TLS and SASL settings for Kafka, in a properties file of Kafka's tools "
+            "or of kcat.",
         ),
     ] = None,
     groups: Annotated[
         list[str] | None,
         typer.Option(
-            "--group", "-g", metavar="GROUP", help="Only this group's offsets; may be repeated."
+            "--group",
+            "-g",
+            metavar="GROUP",
+            help="Copy only this consumer group's offsets; may be repeated.",
         ),
     ] = None,
     config: Annotated[
@@ -53,7 +59,7 @@ def kafka(
             "--set",
             "-c",
             metavar="KEY=VALUE",
-            help="A setting of the topics here, instead of the source's; may be repeated.",
+            help="Override a setting of the source topics; may be repeated.",
             autocompletion=complete_settings,
         ),
     ] = None,
@@ -64,37 +70,46 @@ def kafka(
             "-r",
             low=0,
             high=REPLICAS_MAX,
-            meaning="Of new topics, 1 to 7; 0: the cluster's default.",
+            meaning="Replicas per partition of new topics, 1 to 7. 0 uses the cluster's default.",
         ),
     ] = 0,
-    follow: Annotated[bool, typer.Option(help="Go on when it has caught up, or end.")] = True,
+    follow: Annotated[
+        bool, typer.Option(help="Keep copying new records after catching up, or exit.")
+    ] = True,
     finish: Annotated[
         bool,
         typer.Option(
             "--finish",
-            help="Copy the rest, check that the source is at rest, turn retention on, and end.",
+            help="Copy the remaining records, check that the source is idle, turn retention "
+            "on, and exit.",
         ),
     ] = False,
     skip_deleted: Annotated[
         bool,
-        typer.Option("--skip-deleted", help="Go on when the source deleted uncopied records."),
+        typer.Option(
+            "--skip-deleted", help="Continue if the source deleted records before they were copied."
+        ),
     ] = False,
     skip_invalid: Annotated[
-        bool, typer.Option("--skip-invalid", help="Leave out records beyond the limits here.")
+        bool, typer.Option("--skip-invalid", help="Skip records that exceed this cluster's limits.")
     ] = False,
     allow_mixed: Annotated[
-        bool, typer.Option("--allow-mixed", help="Go on behind records that others wrote here.")
+        bool,
+        typer.Option(
+            "--allow-mixed",
+            help="Continue even if other producers have written to the destination topic.",
+        ),
     ] = False,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
     *,
     target: Target,
 ) -> None:
-    """Copy topics and their groups' offsets from Kafka.
+    """Copy topics and consumer group offsets from Kafka.
 
-    It follows the source until you switch with --finish, and changes nothing there. Whatever stops
-    it, the same command goes on, from any machine: each record is copied once. Progress is kept in
-    the topic TOPIC.kafka-import.
+    The command follows the source until you switch over with --finish. It changes nothing in Kafka.
+    If it is interrupted, run the same command on any machine to resume. Each record is copied once.
+    Progress is stored in the topic TOPIC.kafka-import.
     """
     from streamlog.client.connections.cluster_metadata import parse_bootstrap
     from streamlog.client.extras import require_extra

@@ -14,19 +14,19 @@ from streamlog.cli.output import Output, OutputOption
 def dump(
     paths: Annotated[
         list[Path],
-        typer.Argument(metavar="PATH...", help="Segment files, or directories that hold some."),
+        typer.Argument(metavar="PATH...", help="Segment files, or directories that contain them."),
     ],
     records: Annotated[
         bool, typer.Option("--records", help="Print the records of each batch too.")
     ] = False,
     output: OutputOption = Output.TABLE,
     as_json: Annotated[
-        bool, typer.Option("--json", help="The same as -o json: one object a line.", hidden=True)
+        bool, typer.Option("--json", help="The same as -o json: one object per line.", hidden=True)
     ] = False,
 ) -> None:
-    """Print the batches of segment files.
+    """Print the batches in segment files.
 
-    Each is checked; exit code 1 at the first that is damaged.
+    Each batch is validated. The command exits with code 1 at the first damaged one.
     """
     from streamlog.cli.log.dump import dump_file, segment_files
 
@@ -38,23 +38,24 @@ def verify(
     paths: Annotated[
         list[Path],
         typer.Argument(
-            metavar="PATH...", help="Data directories, directories that hold some, segment files."
+            metavar="PATH...",
+            help="Data directories, directories that contain them, or segment files.",
         ),
     ],
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Check every file of a stopped node, and say what to do.
+    """Check the files of a stopped node for damage.
 
-    Exit code 0: nothing is damaged; 1: something is; 2: it could not be checked, because a node
-    runs on the directory, for one.
+    The command verifies every checksum. It also checks that segments follow each other without
+    gaps, that indexes and state files match them, and that everything the checkpoint and the
+    journal refer to exists. It runs the node's recovery in memory and writes nothing.
 
-    Every checksum is checked, and whether the files fit each other: that segments follow each other
-    without a gap, that indexes and states fit them, and that all is there which the checkpoint and
-    the journal speak of. The node's own recovery is carried out in memory; nothing is written.
+    Each finding has one of these verdicts: 'ok'; 'normal after a crash' (the next start cleans it
+    up); "not the node's" (the file is left alone); 'rebuilt at next start' (it is damaged, but no
+    data is lost); or 'damaged', with what to do next. Damaged files are listed last.
 
-    The verdicts are: ok; normal after a crash (the next start clears it away); not the node's (it
-    is left alone); rebuilt at next start (damaged, but nothing is lost); and damaged, with what to
-    do next. Damage comes last.
+    The exit code is 0 if nothing is damaged and 1 if something is. It is 2 if the check could not
+    run, for example because a node is using the directory.
     """
     from streamlog.cli.log.verify import verify_paths
 
@@ -63,7 +64,7 @@ def verify(
 
 LOG = Group(
     "log",
-    "Files of a node, read offline: dump, verify.",
+    "Print and verify the files of a stopped node.",
     Command(
         "dump",
         dump,

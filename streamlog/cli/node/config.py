@@ -26,24 +26,34 @@ def show_settings(
         typer.Option(envvar=f"{ENVIRONMENT_PREFIX}CONFIG", help="TOML file of settings."),
     ] = None,
     changed: Annotated[
-        bool, typer.Option("--changed", help="Only those that are not at their default.")
+        bool, typer.Option("--changed", help="Show only settings that differ from their default.")
     ] = False,
     output: OutputOption = Output.TABLE,
     data_dir: Annotated[
-        Path | None, typer.Option(help="As of 'streamlog server'; not needed.", hidden=True)
+        Path | None,
+        typer.Option(
+            help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
+        ),
     ] = None,
     log_format: Annotated[
-        str | None, typer.Option(help="As of 'streamlog server'; not needed.", hidden=True)
+        str | None,
+        typer.Option(
+            help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
+        ),
     ] = None,
     log_level: Annotated[
-        str | None, typer.Option(help="As of 'streamlog server'; not needed.", hidden=True)
+        str | None,
+        typer.Option(
+            help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
+        ),
     ] = None,
     **settings: Any,
 ) -> None:
     """Show each setting of a node, and where it comes from.
 
-    Takes the options of 'streamlog server', and shows what a node started so would run with. A change
-    of a live setting takes effect on SIGHUP, of another one at the next start.
+    The command takes the options of 'streamlog server' and shows the settings that a node would run
+    with. A change to a live setting takes effect on SIGHUP. Other changes take effect at the next
+    start.
     """
     del data_dir, log_format, log_level
     resolved = resolve(given(settings), os.environ, config)
@@ -85,11 +95,12 @@ def check(
     output: OutputOption = Output.TABLE,
     **settings: Any,
 ) -> None:
-    """Check a file of settings.
+    """Check a node's configuration file.
 
     The command reports every problem, and exits with code 1 if there is one. It also checks that
     the files that the settings name exist and can be read, so run it as the node's user and in the
-    node's working directory. Options and the environment count as with 'streamlog server'.
+    node's working directory. Options and environment variables apply as they do for 'streamlog
+    server'.
     """
     found, notes, count = check_settings(given(settings), os.environ, file)
     for note in notes:
@@ -107,7 +118,7 @@ def check(
 
 CONFIG = Group(
     "config",
-    "Settings of a node: show, check.",
+    "Show and check the settings of a node.",
     Command(
         "show",
         with_options(show_settings),

@@ -48,14 +48,15 @@ def register(application: typer.Typer) -> None:
             typer.Option(
                 metavar="N",
                 parser=whole_number(1, NODES_MAX),
-                help="Node processes, 1 to 9. Default: those that the directory has, else 3.",
+                help="The number of nodes, 1 to 9. Default: as many as the data directory "
+                "has, or 3.",
             ),
         ] = None,
         data_dir: Annotated[
             Path | None,
             typer.Option(
-                help="Where the nodes keep their data; a later start goes on with it. Default: a"
-                " temporary directory that goes when the cluster stops."
+                help="Where the nodes store their data. A later start reuses it. Default: a "
+                "temporary directory that is deleted when the cluster stops."
             ),
         ] = None,
         port: Annotated[
@@ -63,20 +64,22 @@ def register(application: typer.Typer) -> None:
             typer.Option(
                 metavar="PORT",
                 parser=whole_number(1, PORT_MAX - 2 * NODES_MAX),
-                help="Port of the first node; others follow, then those of their metrics, then"
-                " those for Kafka's clients, then the console's.",
+                help="The port of the first node. The following ports go to the other nodes, "
+                "then to the metrics endpoints, the Kafka listeners and the console.",
             ),
         ] = 9092,
         secure: Annotated[
             bool,
             typer.Option(
                 "--secure",
-                help="With TLS and logins: makes certificates, the user admin, and a profile for as"
-                " long as it runs. A kept cluster stays closed.",
+                help="Turn on TLS and authentication. This creates certificates, the user "
+                "admin, and a profile that exists while the cluster runs. A data "
+                "directory created with --secure always restarts with TLS and "
+                "authentication.",
             ),
         ] = False,
     ) -> None:
-        """Run a cluster and its console here until Ctrl-C."""
+        """Run a local cluster and its console until Ctrl-C."""
         if data_dir is not None:
             directory = data_dir.resolve()
             count = nodes_to_start(directory, nodes, note) or NODES

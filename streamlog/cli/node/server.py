@@ -48,14 +48,15 @@ def server(
         Path,
         typer.Option(
             envvar=f"{ENVIRONMENT_PREFIX}DATA_DIR",
-            help="Where the node keeps its data; made when it does not exist.",
+            help="Where the node stores its data. The directory is created if it is missing.",
         ),
     ] = DATA_DIRECTORY,
     config: Annotated[
         Path | None,
         typer.Option(
             envvar=f"{ENVIRONMENT_PREFIX}CONFIG",
-            help="TOML file of settings. The environment goes before it, and options before both.",
+            help="TOML file of settings. Options override environment variables, which "
+            "override the file.",
         ),
     ] = None,
     log_format: Annotated[
@@ -72,7 +73,7 @@ def server(
     ] = False,
     **settings: Any,
 ) -> None:
-    """Run one node until it is told to stop."""
+    """Run one node until it is stopped."""
     if context.args:
         raise CommandFailed(
             f"a server takes no argument {context.args[0]!r}: --new-cluster (or --bootstrap, here)"

@@ -37,7 +37,10 @@ def node_rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
 async def nodes(
     admin: Admin,
     size: Annotated[
-        bool, typer.Option("--size", help="Also what they store, and what is free on their disks.")
+        bool,
+        typer.Option(
+            "--size", help="Also show how much each node stores, and its free disk space."
+        ),
     ] = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -59,7 +62,7 @@ async def nodes(
 async def partitions(
     admin: Admin,
     leaderless: Annotated[
-        bool, typer.Option("--leaderless", help="Only those without a leader.")
+        bool, typer.Option("--leaderless", help="List only partitions without a leader.")
     ] = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -92,10 +95,10 @@ def partition_row(partition: PartitionDescription) -> dict[str, Any]:
 async def raise_version(
     admin: Admin, dry_run: DryRun = False, output: OutputOption = Output.TABLE
 ) -> None:
-    """Let the cluster use what a new release brought.
+    """Enable the features of a new release.
 
-    After all nodes were upgraded, and did well for a while: from then on there is no way back to
-    the release before.
+    Run this after all nodes have been upgraded and have run well for a while. Afterwards you cannot
+    go back to the previous release.
     """
     version = await admin.raise_cluster_version(validate_only=dry_run)
     say(

@@ -10,7 +10,7 @@ from streamlog.cli.operators.status import status
 
 PARTITION = Group(
     "partition",
-    "Partitions: to other nodes, recovery by force.",
+    "Move partitions between nodes, or force their recovery.",
     Command(
         "move",
         moves.move,
@@ -37,7 +37,7 @@ PARTITION = Group(
 
 NODE = Group(
     "node",
-    "Nodes: out of service, back, gone for good.",
+    "List, drain, replace and remove nodes.",
     Command(
         "list",
         cluster.nodes,
@@ -79,7 +79,7 @@ NODE = Group(
 
 CLUSTER = Group(
     "cluster",
-    "The cluster: status, nodes, partitions, balance, controllers.",
+    "Inspect, rebalance and administer the cluster.",
     Command(
         "status",
         status,

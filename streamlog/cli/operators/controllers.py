@@ -67,7 +67,7 @@ async def controllers(
         number_argument(
             "[NODE]...",
             high=ID_MAX,
-            meaning="Those that shall vote, all of them: 1 to 7, best 1, 3 or 5.",
+            meaning="The complete new set of controllers: 1 to 7 nodes, preferably 1, 3 or 5.",
         ),
     ] = None,
     wait: Wait = True,
@@ -75,11 +75,11 @@ async def controllers(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """List the controllers, or name others.
+    """List or change the controllers.
 
-    They keep the cluster's metadata: a majority of them must live for anything to change. New ones
-    copy the metadata first, then vote; those not named any more end to vote. One that goes must run
-    until the command has ended.
+    Controllers store the cluster's metadata, which can change only while a majority of them is
+    running. A new controller copies the metadata before it votes. A controller that you leave out
+    stops voting, and must keep running until the command ends.
     """
     if not nodes:
         show(_rows(await admin.describe_cluster()), output, none="no controllers")

@@ -33,7 +33,8 @@ async def move(
         list[str] | None,
         typer.Argument(
             metavar="[TOPIC/PARTITION:NODE,...]...",
-            help="Partition, and the nodes that shall hold it: all, the preferred leader first.",
+            help="A partition and all the nodes that should hold it, with the preferred "
+            "leader first.",
         ),
     ] = None,
     file: Annotated[
@@ -41,8 +42,9 @@ async def move(
         typer.Option(
             "--file",
             metavar="FILE",
-            help='Read them from JSON: a list of {"topic": ..., "partition": ..., "nodes": [...]};'
-            " -: standard input.",
+            help="Read the assignments from a JSON list of "
+            '{"topic": ..., "partition": ..., "nodes": [...]}. \'-\' reads standard '
+            "input.",
         ),
     ] = None,
     force: Force = False,
@@ -51,11 +53,11 @@ async def move(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Let partitions live on other nodes.
+    """Move partitions to other nodes.
 
-    All that are named or, when one of them is refused, none. New replicas are copied first, at the
-    pace of move.bytes.per.second; then the members change, and those who leave delete theirs.
-    Clients notice nothing. To take a move back, move the partition to where it was.
+    If one move is refused, none is made. The new replicas are copied first, at the rate of
+    move.bytes.per.second. Then the membership changes, and the nodes that leave delete their
+    replicas. Clients are not interrupted. To undo a move, move the partition back.
     """
     if (not assignments) == (file is None):
         raise CommandFailed(f"give {FORM}, or --file", EXIT_USAGE)
@@ -87,14 +89,16 @@ async def moves(
     watched: Annotated[
         bool,
         typer.Option(
-            "--watch", help="Again every two seconds until nothing moves; in JSON, one line each."
+            "--watch",
+            help="Refresh every two seconds until all moves are done. JSON output has one "
+            "line per refresh.",
         ),
     ] = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """List partitions that are on their way, and how far.
+    """List the partitions that are moving, with their progress.
 
-    How far a copy is, is told in offsets of the leader's log.
+    Progress is measured in offsets of the leader's log.
     """
 
     async def look() -> list[dict[str, Any]]:
@@ -132,12 +136,15 @@ def _row(each: PartitionMove) -> dict[str, Any]:
 async def rebalance(
     admin: Admin,
     yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="Carry it out; without it, only show the plan.")
+        bool,
+        typer.Option("--yes", "-y", help="Apply the plan. Without this option it is only shown."),
     ] = False,
     dry_run: DryRun = False,
     number: Annotated[
         int,
-        number_option("--moves", high=MOVES_MAX, meaning="At most so many partitions; 1 to 1,000."),
+        number_option(
+            "--moves", high=MOVES_MAX, meaning="Move at most this many partitions, 1 to 1,000."
+        ),
     ] = 100,
     wait: Wait = True,
     timeout: Timeout = None,
@@ -145,9 +152,10 @@ async def rebalance(
 ) -> None:
     """Spread replicas evenly over the nodes.
 
-    Shows what would move from where to where; --yes carries it out. Replicas go one by one from the
+    The command shows the planned moves, and --yes applies them. Replicas move one by one from the
     fullest node to the emptiest, and a partition never ends up in fewer racks. Nodes that are down,
-    drained or in maintenance get nothing. Partitions that are on their way already are left alone.
+    drained or in maintenance receive no replicas. Partitions that are already moving are left
+    alone.
     """
     yes = yes and not dry_run
     planned = await admin.rebalance(moves_max=number, validate_only=True)

@@ -47,7 +47,7 @@ async def drain(
             low=0,
             high=ID_MAX,
             metavar="NODE",
-            meaning="Takes over all it has; 0: whichever nodes suit best.",
+            meaning="The node that takes over all replicas. 0 lets the cluster choose.",
         ),
     ] = 0,
     force: Force = False,
@@ -56,11 +56,11 @@ async def drain(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Let a node give away all of its replicas.
+    """Move all replicas off a node.
 
-    It gets no new ones, and what it leads is led elsewhere. Others take its replicas over, some
-    at a time, and copy them from the leaders, so that the node itself may be dead. Clients notice
-    nothing. An empty node can be removed: 'streamlog node remove'.
+    The node receives no new replicas, and other nodes take over its leadership. Its replicas move a
+    few at a time. They are copied from the leaders, so the node itself may be down. Clients are not
+    interrupted. When the node is empty, 'streamlog node remove' can remove it.
     """
     with advised(
         MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; what was forced to"
@@ -109,10 +109,10 @@ async def undrain(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Take a drained node back into service.
+    """Return a drained node to service.
 
-    Replicas that it gave away do not come back by themselves: 'streamlog cluster rebalance' spreads
-    them anew.
+    Its replicas do not move back automatically. Run 'streamlog cluster rebalance' to spread
+    replicas again.
     """
     await _to_service(admin, node, "draining", dry_run, output)
 
@@ -121,22 +121,28 @@ async def maintenance(
     admin: Admin,
     node: NodeId,
     switch: Annotated[
-        Switch, typer.Argument(metavar="on|off", help="Begin it, or end it.", show_default=False)
+        Switch,
+        typer.Argument(metavar="on|off", help="Start or end the maintenance.", show_default=False),
     ],
     force: Force = False,
     wait: Wait = True,
     timeout: Annotated[
-        int, timeout_option("Longest wait for others to lead; exit code 1 after it.")
+        int,
+        timeout_option(
+            "How long to wait for other nodes to take over leadership before exiting with code 1."
+        ),
     ] = 60,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Let others lead while a node is stopped for a while.
+    """Prepare a node for a temporary stop.
 
-    It keeps its replicas, hands over what it leads and gets no new replicas; then it may be
-    stopped. Refused when partitions, or the metadata, would be without a majority while it is
-    away, other nodes in maintenance counted as away. Of a node that is in maintenance already it
-    says whether it may be stopped now; exit code 1 if not.
+    The node keeps its replicas, hands over its leadership, and receives no new replicas. It can
+    then be stopped. The command is refused if a partition or the metadata would have no majority
+    without this node and the others in maintenance.
+
+    If the node is already in maintenance, the command reports whether it can be stopped now, and
+    exits with code 1 if it cannot.
     """
     if switch is Switch.OFF:
         await _to_service(admin, node, "maintenance", dry_run, output)
@@ -234,12 +240,12 @@ async def remove(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Forget a node that holds nothing any more, for ever.
+    """Permanently remove an empty node.
 
-    Its id never comes back: a machine that shall take part again needs an empty data directory and
-    an id that was never used. Refused while the node holds replicas ('streamlog node drain') or is
-    a controller ('streamlog cluster controllers'). Its process ends by itself within seconds: keep
-    whatever starts it from doing so again.
+    Its id can never be used again. To rejoin, the machine needs an empty data directory and an
+    unused id. The command is refused while the node holds replicas (see 'streamlog node drain') or
+    is a controller (see 'streamlog cluster controllers'). The node's process exits within seconds,
+    so make sure that nothing restarts it.
     """
     with advised(
         NODE_IN_USE=f"'streamlog node drain {node}' empties a node, 'streamlog cluster controllers"

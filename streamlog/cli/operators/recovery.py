@@ -30,7 +30,8 @@ NodeOption = Annotated[
     str,
     typer.Option(
         metavar="HOST:PORT",
-        help="Node whose replica goes on: of the highest last term, among those the highest end.",
+        help="The node whose replica continues. Choose the highest last term, and among those "
+        "the highest end offset.",
     ),
 ]
 PassOver = Annotated[
@@ -39,8 +40,8 @@ PassOver = Annotated[
         "--pass-over",
         high=ID_MAX,
         metavar="NODE",
-        meaning="Leave the replica on this node behind, though it is better or its node objects; may be"
-        " repeated.",
+        meaning="Abandon the replica on this node even though it is better or its node objects; "
+        "may be repeated.",
     ),
 ]
 
@@ -49,7 +50,7 @@ def force_partition(
     target: Target,
     topic: TopicName,
     partition: Annotated[
-        int, number_argument("PARTITION", low=0, high=ID_MAX, meaning="Partition.")
+        int, number_argument("PARTITION", low=0, high=ID_MAX, meaning="The partition number.")
     ],
     node: NodeOption,
     dry_run: DryRun = False,
@@ -59,23 +60,25 @@ def force_partition(
         typer.Option(
             "--confirm",
             metavar="TOPIC/PARTITION",
-            help="The partition once more: the second consent, instead of typing it.",
+            help="Give the second confirmation without a prompt, by repeating the partition.",
         ),
     ] = None,
     pass_over: PassOver = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Go on with one replica: the majority is gone for good.
+    """Recover a partition that lost its majority for good.
 
-    The last resort: bring the others back if there is any way. The replica keeps all that it has
-    and goes on alone; what only the lost ones had is lost, acknowledged records among it, and
-    nobody can tell what it was. Should one of them come back, it is not listened to. Refused while
-    the node hears of a majority. Of the replicas that are left take the one of the highest last
-    term, among those of the highest end: --dry-run asks all nodes, and lists them best first.
-    Refused, too, while a better one answers.
+    This is the last resort, so bring the other nodes back if you can. The chosen replica keeps its
+    data and continues alone. Records that only the lost replicas had are lost, including
+    acknowledged ones, and there is no way to find out which. A lost replica that comes back is
+    ignored.
 
-    A cluster that requires logins takes it from a node only: add --node-certs-dir with the certs.dir
-    of one.
+    Choose the surviving replica with the highest last term, and among those the highest end offset.
+    --dry-run asks all nodes and lists the replicas, best first. The command is refused while the
+    node can reach a majority, or while a better replica answers.
+
+    A cluster that requires authentication accepts this command only from a node. Add
+    --node-certs-dir with the certs.dir of any node.
     """
     _force(target, (topic, partition), node, dry_run, yes, consent, pass_over or (), output)
 
@@ -90,23 +93,25 @@ def force_cluster(
         typer.Option(
             "--confirm",
             metavar="CLUSTER-ID",
-            help="The cluster's id: the second consent, instead of typing it.",
+            help="Give the second confirmation without a prompt, by naming the cluster's id.",
         ),
     ] = None,
     pass_over: PassOver = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Go on with one controller: the majority is gone for good.
+    """Recover metadata that lost its majority for good.
 
-    The last resort, for the metadata: topics, nodes, where partitions are. The controller keeps
-    what it has and decides alone; changes that only the lost ones had are lost. It answers also
-    while it waits for the others at its start. Of the controllers that are left take the one of
-    the highest last term, among those of the highest end: --dry-run asks all nodes, and lists them
-    best first. Refused while a better one answers. Partitions come after it, one by one:
-    'streamlog partition force-recover'.
+    This is the last resort for the metadata: topics, nodes and the placement of partitions. The
+    chosen controller keeps its data and continues alone. Changes that only the lost controllers had
+    are lost. A controller accepts this command even while it waits for the others at startup.
 
-    A cluster that requires logins takes it from a node only: add --node-certs-dir with the certs.dir
-    of one.
+    Choose the surviving controller with the highest last term, and among those the highest end
+    offset. --dry-run asks all nodes and lists the controllers, best first. The command is refused
+    while a better one answers. Afterwards, recover partitions one by one with 'streamlog partition
+    force-recover'.
+
+    A cluster that requires authentication accepts this command only from a node. Add
+    --node-certs-dir with the certs.dir of any node.
     """
     _force(target, None, node, dry_run, yes, consent, pass_over or (), output)
 

@@ -40,12 +40,16 @@ async def replace(
     admin: Admin,
     target: Target,
     old: Annotated[
-        int, number_argument("OLD", high=ID_MAX, meaning="Node that goes, dead or alive.")
+        int,
+        number_argument("OLD", high=ID_MAX, meaning="The node to replace. It may be up or down."),
     ],
     new: Annotated[
         int,
         number_option(
-            "--with", high=ID_MAX, metavar="NEW", meaning="Node that takes over all it has."
+            "--with",
+            high=ID_MAX,
+            metavar="NEW",
+            meaning="The node that takes over all of its replicas.",
         ),
     ],
     yes: Yes = False,
@@ -53,11 +57,11 @@ async def replace(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Put another node in the place of one that goes.
+    """Replace a node with another one.
 
-    Start the new node first, with an id that was never used. It becomes a controller if the old
-    one is, takes over all replicas, and the old node is removed in the end, for ever. A command
-    that was interrupted goes on where it stopped when it is run again.
+    Start the new node first, with an unused id. It becomes a controller if the old node is one, and
+    takes over all replicas. The old node is then removed permanently. If the command is
+    interrupted, run it again to resume.
     """
     if old == new:
         raise CommandFailed(f"node {old} can not replace itself", EXIT_USAGE)

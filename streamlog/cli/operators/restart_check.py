@@ -29,15 +29,15 @@ async def restart_check(
     admin: Admin,
     node: NodeId,
     timeout: Annotated[
-        int, timeout_option("Ask again for so long while it must not stop; 0: once.")
+        int,
+        timeout_option("Keep checking for this long until the node can be stopped. 0 checks once."),
     ] = 0,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Say whether a node may be stopped now.
+    """Check whether a node can be stopped safely now.
 
-    Exit code 0: every partition and the metadata would keep a majority that lives and has caught
-    up; 1: they would not, and what stands against it is named. With --timeout it asks again for so
-    long. Nothing is changed.
+    The exit code is 0 if every partition and the metadata would keep a majority that is running and
+    caught up. Otherwise it is 1, and the command prints the reasons. The command changes nothing.
     """
     found: list[str] = []
 

@@ -37,16 +37,16 @@ SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluste
 
 
 async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
-    """Show nodes, who leads, and what is wrong.
+    """Show the nodes, their roles, and any problems.
 
-    Offsets are counted as records, so that there are at most so many: control batches take some.
-    A partition is under-replicated while a replica of it is down or far behind. 'streamlog doctor'
-    also looks at groups and queues, and says what to do.
+    The record count is an upper bound, because control batches also use offsets. A partition is
+    under-replicated while one of its replicas is down or far behind. 'streamlog doctor' also checks
+    consumer groups and queues, and says what to do.
 
-    Exit code 0: all is well; 1: a node is down or does not answer, a partition has no leader,
-    something that a node stores is damaged, or lost, and not repaired or replaced yet, or something
-    else is wrong with a node, a full disk say. An open cluster and a certificate that expires soon
-    are warned of, and do not change the exit code.
+    The exit code is 1 if a node is down or does not answer, a partition has no leader, damaged or
+    lost data has not been repaired yet, or a node has another problem such as a full disk.
+    Otherwise it is 0. An unsecured cluster and a certificate that expires soon cause a warning, but
+    do not change the exit code.
     """
     from streamlog.tools.doctor.survey import Survey
 

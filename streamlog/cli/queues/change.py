@@ -24,7 +24,8 @@ _TOPIC = typer.Option(
     "--topic",
     "-t",
     metavar="TOPIC",
-    help="Whose records are its messages; may be repeated. The filters hold for each.",
+    help="A topic whose records become the queue's messages; may be repeated. The filters "
+    "apply to each topic.",
     autocompletion=complete_topics,
 )
 Settings = Annotated[
@@ -34,15 +35,17 @@ Settings = Annotated[
         "--config",
         "-c",
         metavar="KEY=VALUE",
-        help=f"A setting, like lease.ms=2m; may be repeated. Keys: {', '.join(QUEUE_SETTINGS)}.",
+        help=f"A setting, such as lease.ms=2m; may be repeated. Keys: {', '.join(QUEUE_SETTINGS)}.",
     ),
 ]
 Labels = Annotated[
     list[str] | None,
-    typer.Option("--label", metavar="NAME=VALUE", help="For your own use; may be repeated."),
+    typer.Option(
+        "--label", metavar="NAME=VALUE", help="A label for your own use; may be repeated."
+    ),
 ]
 FromEnd = Annotated[
-    bool, typer.Option("--from-end", help="Leave out what a newly bound topic has already.")
+    bool, typer.Option("--from-end", help="Skip the existing records of a newly added topic.")
 ]
 
 
@@ -73,13 +76,14 @@ async def create(
     ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Create a queue on one topic or several.
+    """Create a queue on one or more topics.
 
-    Without --topic, the queue reads the topic of its own name, which is created if it is missing.
+    Without --topic, the queue reads the topic of the same name, which is created if it is missing.
 
-    Each message goes to one worker, and comes again when it fails. After its last delivery it goes
-    to the topic QUEUE.dlq, which is made for that; --set dead.letter.topic= names another, or none.
-    Consumer groups and other queues read the same topics beside.
+    Each message goes to one worker, and is redelivered if it fails. After its last attempt it moves
+    to the topic QUEUE.dlq, which is created for that purpose. Use --set dead.letter.topic=TOPIC for
+    another topic, or leave the value empty for none. Consumer groups and other queues can read the
+    same topics independently.
     """
     from streamlog.client import Binding
 
@@ -109,7 +113,9 @@ async def alter(
     settings: Settings = None,
     unset: Annotated[
         list[str] | None,
-        typer.Option("--unset", metavar="KEY", help="Back to the default; may be repeated."),
+        typer.Option(
+            "--unset", metavar="KEY", help="Reset a setting to its default; may be repeated."
+        ),
     ] = None,
     topics: Annotated[list[str] | None, _TOPIC] = None,
     key: Key = None,
@@ -119,27 +125,31 @@ async def alter(
     unbind: Annotated[
         list[str] | None,
         typer.Option(
-            "--unbind", metavar="TOPIC", help="Read it no more, and drop its messages. Asks first."
+            "--unbind",
+            metavar="TOPIC",
+            help="Stop reading this topic and drop its messages, after a confirmation.",
         ),
     ] = None,
     labels: Labels = None,
     remove_labels: Annotated[
-        list[str] | None, typer.Option("--remove-label", metavar="NAME", help="May be repeated.")
+        list[str] | None,
+        typer.Option("--remove-label", metavar="NAME", help="Remove this label; may be repeated."),
     ] = None,
     from_end: FromEnd = False,
     take_ownership: Annotated[
         bool,
         typer.Option(
-            "--take-ownership", help="Become the owner, whose permissions the queue works with."
+            "--take-ownership",
+            help="Become the queue's owner. A queue runs with its owner's permissions.",
         ),
     ] = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Change a queue while its workers go on.
+    """Change a queue while its workers keep running.
 
-    All that is named or, when a part is refused, nothing. --topic adds a topic, or replaces its
-    filter for the records that are not read yet; the other topics stay.
+    If one change is refused, none is made. --topic adds a topic, or replaces that topic's filter
+    for records that have not been read yet. The queue's other topics are not affected.
     """
     from streamlog.client import Binding
 
@@ -187,9 +197,9 @@ async def purge(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Drop all messages that a queue has now.
+    """Drop all messages that are in a queue now.
 
-    Leased ones, too. Its topics keep their records, and its dead letters stay.
+    This includes leased messages. The topics keep their records, and dead letters are kept.
     """
     await _drop("purge", admin, target, queue, output, yes=yes, dry_run=dry_run)
 
@@ -202,9 +212,9 @@ async def delete(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Delete a queue, and forget which messages are done.
+    """Delete a queue and its delivery state.
 
-    Its topics stay, that of its dead letters too.
+    Its topics are kept, including the dead-letter topic.
     """
     await _drop("delete", admin, target, queue, output, yes=yes, dry_run=dry_run)
 

@@ -9,7 +9,7 @@ from streamlog.cli.queues.work import work
 
 QUEUE = Group(
     "queue",
-    "Queues: each message for one worker, with retries.",
+    "Manage work queues, and receive their messages.",
     Command(
         "create",
         change.create,
@@ -52,7 +52,7 @@ QUEUE = Group(
     ),
     Group(
         "dlq",
-        "Dead letters: list, show, redrive, purge.",
+        "Inspect, redrive and purge dead letters.",
         Command(
             "list",
             dead_letters.list_letters,

@@ -37,9 +37,15 @@ PREVIEW_LETTERS: Final = 10
 CELL_CHARACTERS: Final = 40
 _HISTORY: Final = "This command also shows dead letters that SQS clients have moved or deleted."
 
-Limit = Annotated[int | None, number_option("-n", "--number", meaning="Only the oldest so many.")]
+Limit = Annotated[
+    int | None, number_option("-n", "--number", meaning="Only this many, starting with the oldest.")
+]
 Preview = Annotated[
-    bool, typer.Option("--dry-run", help="Count them and show the first; change nothing.")
+    bool,
+    typer.Option(
+        "--dry-run",
+        help="Count the dead letters and show the first few, without changing anything.",
+    ),
 ]
 Handler = Callable[..., Awaitable[None]]
 
@@ -47,19 +53,25 @@ Handler = Callable[..., Awaitable[None]]
 def _where(
     *,
     ids: Annotated[
-        list[str] | None, typer.Option("--id", metavar="ID", help="Only this; may be repeated.")
+        list[str] | None,
+        typer.Option(
+            "--id", metavar="ID", help="Only the dead letter with this id; may be repeated."
+        ),
     ] = None,
     error: Annotated[
-        str | None, typer.Option("--error", metavar="TEXT", help="Only with this in their error.")
+        str | None,
+        typer.Option("--error", metavar="TEXT", help="Only those whose error contains this text."),
     ] = None,
     topic: Annotated[
-        str | None, typer.Option("--topic", "-t", metavar="TOPIC", help="Only from this topic.")
+        str | None,
+        typer.Option("--topic", "-t", metavar="TOPIC", help="Only those from this topic."),
     ] = None,
     since: Annotated[
-        str | None, typer.Option(metavar="TIME", help=f"Only those that died since: {TIMES}.")
+        str | None,
+        typer.Option(metavar="TIME", help=f"Only those dead-lettered since this time: {TIMES}."),
     ] = None,
     until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only those that died before.")
+        str | None, typer.Option(metavar="TIME", help="Only those dead-lettered before this time.")
     ] = None,
     key: Key = None,
     all_of: AllOf = None,
@@ -106,7 +118,8 @@ async def list_letters(
 ) -> None:
     """List a queue's dead letters, oldest first.
 
-    Those that were redriven or purged are left out. The table cuts long texts; JSON has them whole.
+    Dead letters that were redriven or purged are left out. The table truncates long texts, but JSON
+    output does not.
     """
     letters = await admin.list_dead_letters(queue, where=where, limit=limit)
     text = _table(letters) if letters else "no dead letters found"
@@ -119,10 +132,12 @@ async def list_letters(
 async def show(
     admin: Admin,
     queue: QueueName,
-    id_: Annotated[str, typer.Argument(metavar="ID", help="From 'streamlog queue dlq list'.")],
+    id_: Annotated[
+        str, typer.Argument(metavar="ID", help="The id, as shown by 'streamlog queue dlq list'.")
+    ],
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Show one dead letter, whole."""
+    """Show one dead letter in full."""
     where = _where(ids=[id_])
     if not (found := await admin.list_dead_letters(queue, where=where)):
         raise CommandFailed(
@@ -144,16 +159,17 @@ async def redrive(
     queue: QueueName,
     limit: Limit = None,
     rate: Annotated[
-        int | None, number_option("--rate", high=RATE_MAX, meaning="At most so many a second.")
+        int | None,
+        number_option("--rate", high=RATE_MAX, meaning="Redrive at most this many per second."),
     ] = None,
     yes: Yes = False,
     dry_run: Preview = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Give dead letters back to the queue's workers.
+    """Return dead letters to the queue's workers.
 
-    Other readers of the topic do not get them again. Each is redriven once: after an interruption,
-    the same command goes on with the rest.
+    Other readers of the topic do not receive them again. Each dead letter is redriven once, so you
+    can run the same command to resume after an interruption.
 
     For a queue with an SQS dead-letter queue, use a message move task instead.
     """
@@ -175,10 +191,10 @@ async def purge(
     dry_run: Preview = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Give dead letters up for good.
+    """Discard dead letters permanently.
 
-    They are neither listed nor redriven any more. Their topic, which other queues may share, keeps
-    its records until retention or 'streamlog topic trim' deletes them.
+    They can no longer be listed or redriven. The dead-letter topic, which other queues may share,
+    keeps its records until retention or 'streamlog topic trim' deletes them.
     """
     await _note_sqs(admin, queue, "This command does not remove them from there. PurgeQueue does.")
     act = partial(admin.purge_dead_letters, queue, where=where)

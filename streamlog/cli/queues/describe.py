@@ -33,7 +33,9 @@ _RATES: Final = {"acks/s": "acknowledged", "retries/s": "redeliveries", "dead/s"
 
 async def list_queues(
     admin: Admin,
-    prefix: Annotated[str, typer.Option(metavar="TEXT", help="Only names that begin so.")] = "",
+    prefix: Annotated[
+        str, typer.Option(metavar="TEXT", help="List only queues whose names begin with this text.")
+    ] = "",
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List queues.
@@ -105,20 +107,30 @@ async def watch_queues(
     admin: Admin,
     queues: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[QUEUE]...", help="Default: all.", autocompletion=complete_queues),
+        typer.Argument(
+            metavar="[QUEUE]...",
+            help="The queues to watch. Default: all.",
+            autocompletion=complete_queues,
+        ),
     ] = None,
     interval: Annotated[
         int,
-        number_option("--interval", high=INTERVAL_S_MAX, metavar="SECONDS", meaning="How often."),
+        number_option(
+            "--interval",
+            high=INTERVAL_S_MAX,
+            metavar="SECONDS",
+            meaning="Seconds between refreshes.",
+        ),
     ] = 2,
     number: Annotated[
-        int | None, number_option("-n", "--number", meaning="Stop after so many looks.")
+        int | None, number_option("-n", "--number", meaning="Stop after this many refreshes.")
     ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Watch queues and their rates, the fullest first.
+    """Watch queues and their rates, largest backlog first.
 
-    Until Ctrl-C: in place on a terminal, else line by line.
+    The command runs until Ctrl-C. It refreshes the screen on a terminal, and prints new lines
+    otherwise.
     """
     before: dict[tuple[str, int], QueueDescription] = {}
     before_s = 0.0

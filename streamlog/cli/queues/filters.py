@@ -28,12 +28,22 @@ Key = Annotated[
     typer.Option(
         "--key",
         metavar="PATTERN",
-        help="Only keys like this: * is one word between dots, # any number of them.",
+        help="Only keys that match this pattern. * matches one word between dots, and # "
+        "matches any number of words.",
     ),
 ]
-AllOf = Annotated[list[str] | None, _conditions("all_of", f"Must hold; may be repeated. {_FORMS}.")]
-AnyOf = Annotated[list[str] | None, _conditions("any_of", "One of these must hold.")]
-NoneOf = Annotated[list[str] | None, _conditions("none_of", "None of these may hold.")]
+AllOf = Annotated[
+    list[str] | None,
+    _conditions(
+        "all_of", f"A header condition that must hold; may be repeated. The forms are {_FORMS}."
+    ),
+]
+AnyOf = Annotated[
+    list[str] | None, _conditions("any_of", "Header conditions of which at least one must hold.")
+]
+NoneOf = Annotated[
+    list[str] | None, _conditions("none_of", "Header conditions of which none may hold.")
+]
 
 
 def filter_of(key: str | None, *lists: list[str] | None) -> dict[str, Any]:

@@ -44,32 +44,37 @@ class Form(StrEnum):
 def receive(
     target: Target,
     queue: QueueName,
-    count: Annotated[int, number_option("-n", "--number", meaning="At most so many.")] = 1,
+    count: Annotated[
+        int, number_option("-n", "--number", meaning="Receive at most this many messages.")
+    ] = 1,
     then: Annotated[
         Then,
         typer.Option(
-            help="When it is printed. release: it stays, and this delivery does not count; ack: it"
-            " is done; nack: it has failed; reject: it becomes a dead letter."
+            help="What to do with a message after printing it. release returns it without "
+            "counting the delivery, ack removes it, nack counts a failed delivery, and "
+            "reject makes it a dead letter."
         ),
     ] = Then.RELEASE,
-    timeout: Annotated[int, timeout_option("Stop when no message has come for so long.")] = 0,
+    timeout: Annotated[int, timeout_option("Stop when no message has arrived for this long.")] = 0,
     template: Annotated[
         str | None,
         typer.Option(
             "--format",
             "-f",
             metavar="TEMPLATE",
-            help=r"What is printed of each, as of 'streamlog consume'. Default: %v\n",
+            help="The template for each message, as in 'streamlog consume'. Default: %v\\n",
         ),
     ] = None,
     output: Annotated[
-        Form, typer.Option("--output", "-o", help="text: as --format says; json: an object a line.")
+        Form,
+        typer.Option("--output", "-o", help="text uses --format. json prints one object per line."),
     ] = Form.TEXT,
 ) -> None:
-    """Print messages of a queue; they stay unless --then ack.
+    """Print a queue's messages without removing them.
 
-    With release and nack it takes one batch, of up to 1,000 messages or 1 MiB, since they would
-    come again. A terminal gets control characters as escapes, a pipe the bytes as they are.
+    Add --then ack to remove them. With release and nack, the command receives only one batch of up
+    to 1,000 messages or 1 MiB, because those messages would be delivered again. Control characters
+    are escaped on a terminal. A pipe receives the bytes unchanged.
     """
     if template is not None and output is Form.JSON:
         raise CommandFailed("--format is for -o text, not for -o json", EXIT_USAGE)

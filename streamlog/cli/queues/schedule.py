@@ -30,15 +30,19 @@ if TYPE_CHECKING:
 SHOWN_BYTES: Final = 40
 """Of a key or value in a table."""
 
-Id = Annotated[str, typer.Argument(metavar="ID", help="As 'add' and 'list' print it.")]
+Id = Annotated[
+    str, typer.Argument(metavar="ID", help="The message id, as printed by 'add' and 'list'.")
+]
 Delay = Annotated[
-    str | None, typer.Option(metavar="DURATION", help="Due so long from now: 30s, 1h30m, 90d.")
+    str | None,
+    typer.Option(metavar="DURATION", help="Deliver after this delay, such as 30s, 1h30m or 90d."),
 ]
 At = Annotated[
     str | None,
     typer.Option(
         metavar="TIME",
-        help="Due then: 2030-01-31T12:00 (local time, or add Z or +02:00), or @ and Unix milliseconds.",
+        help="Deliver at this time: 2030-01-31T12:00 (local time, or add Z or +02:00), or @ "
+        "followed by Unix milliseconds.",
     ),
 ]
 
@@ -46,25 +50,29 @@ At = Annotated[
 def add(
     target: Target,
     topic: TopicName,
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="Of the record.")],
+    value: Annotated[str, typer.Argument(metavar="VALUE", help="The record's value.")],
     delay: Delay = None,
     at: At = None,
     key: Annotated[
-        str | None, typer.Option("--key", "-k", metavar="KEY", help="Of the record.")
+        str | None, typer.Option("--key", "-k", metavar="KEY", help="The record's key.")
     ] = None,
     header: Annotated[
         list[str] | None,
-        typer.Option("--header", "-H", metavar="NAME=VALUE", help="May be repeated."),
+        typer.Option(
+            "--header", "-H", metavar="NAME=VALUE", help="A header of the record; may be repeated."
+        ),
     ] = None,
     message_id: Annotated[
         str | None,
         typer.Option(
-            "--id", metavar="ID", help="Makes the command safe to repeat. Default: random."
+            "--id",
+            metavar="ID",
+            help="The message id, which makes the command safe to repeat. Default: random.",
         ),
     ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Have a record produced later; prints its id."""
+    """Schedule a record for later, and print its id."""
     options = _due(delay, at) | {
         "key": None if key is None else os.fsencode(key),
         "headers": [parse_header(text) for text in header or []],
@@ -82,11 +90,11 @@ def list_scheduled(
     target: Target,
     topic: TopicName,
     count: Annotated[
-        int, number_option("-n", "--number", meaning="At most so many.")
+        int, number_option("-n", "--number", meaning="List at most this many messages.")
     ] = PAGE_MESSAGES,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """List the messages that wait for a topic, the next one first."""
+    """List a topic's scheduled messages, earliest first."""
 
     async def pages(client: Client) -> tuple[list[ScheduledMessage], int, str]:
         found: list[ScheduledMessage] = []
@@ -108,7 +116,7 @@ def list_scheduled(
 
 
 def cancel(target: Target, topic: TopicName, id_: Id, output: OutputOption = Output.TABLE) -> None:
-    """Drop a scheduled message; fails if it is too late."""
+    """Cancel a scheduled message, unless it is too late."""
     if not _ask(target, lambda client: client.cancel_scheduled(topic, id_)):
         raise _not_pending(topic, id_)
     say(f"cancelled {id_}", {"topic": topic, "id": id_}, output)
@@ -122,7 +130,7 @@ def move(
     at: At = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Give a message another due time; fails if it is too late."""
+    """Change a message's due time, unless it is too late."""
     due = _due(delay, at)
     if not _ask(target, lambda client: client.reschedule(topic, id_, **due)):
         raise _not_pending(topic, id_)
@@ -188,7 +196,7 @@ def _fields(message: ScheduledMessage) -> dict[str, Any]:
 
 SCHEDULE = Group(
     "schedule",
-    "Records that are produced later.",
+    "Schedule records to be produced later.",
     Command(
         "add",
         add,

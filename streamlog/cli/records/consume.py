@@ -70,8 +70,8 @@ def consume(
             "--group",
             "-g",
             metavar="NAME",
-            help="As a member of this consumer group: from its committed offsets, and what was printed"
-            " is committed.",
+            help="Read as a member of this consumer group. Start at its committed offsets, "
+            "and commit the records that were printed.",
             autocompletion=complete_groups,
         ),
     ] = None,
@@ -80,8 +80,8 @@ def consume(
         typer.Option(
             "--pattern",
             metavar="PATTERN",
-            help="With --group: also the topics whose whole names match it, those that are yet to be"
-            " made included; like 'orders-.*'.",
+            help="With --group, also read current and future topics whose whole name matches "
+            "this pattern, such as 'orders-.*'.",
         ),
     ] = "",
     start: Annotated[
@@ -89,9 +89,10 @@ def consume(
         typer.Option(
             "--from",
             metavar="PLACE",
-            help=f"Where to begin: {PLACES}. A colon and another place behind it say where to stop:"
-            " start:end, 100:200, -2h:-1h. Default: end; with --group, where it says where to begin"
-            " without a committed offset: start.",
+            help=f"Where to start: {PLACES}. Add a colon and a second position to set where to "
+            "stop, as in start:end, 100:200 or -2h:-1h. Default: end. With --group, it "
+            "applies only to partitions without a committed offset, and the default is "
+            "start.",
         ),
     ] = None,
     count: Annotated[
@@ -101,7 +102,7 @@ def consume(
             "--number",
             metavar="N",
             parser=whole_number(1),
-            help="Stop after so many records.",
+            help="Stop after this many records.",
         ),
     ] = None,
     partitions: Annotated[
@@ -123,7 +124,8 @@ def consume(
             "--format",
             "-f",
             metavar="TEMPLATE",
-            help=f"What is printed of each record; the fields are below. Default: {DEFAULT_TEMPLATE}",
+            help="The template for each record. Its fields are listed below. Default: "
+            f"{DEFAULT_TEMPLATE}",
         ),
     ] = None,
     output: Annotated[
@@ -131,13 +133,14 @@ def consume(
         typer.Option(
             "--output",
             "-o",
-            help="text: as --format says; json: an object a line; raw: values, nothing between.",
+            help="text uses --format. json prints one object per line. raw prints the values "
+            "without separators.",
         ),
     ] = Form.TEXT,
     rack: Annotated[
         str,
         typer.Option(
-            "--rack", metavar="NAME", help="Read from replicas in this rack, followers too."
+            "--rack", metavar="NAME", help="Read from replicas in this rack, including followers."
         ),
     ] = "",
     *,
@@ -145,13 +148,14 @@ def consume(
 ) -> None:
     """Print the records of topics.
 
-    New ones are printed as they come, until Ctrl-C, -n records, or the end with --exit.
+    New records are printed as they arrive, until Ctrl-C. Use -n to stop after a number of records,
+    or --exit to stop at the end.
 
-    With --group several of these commands share the partitions of the topics, and each goes on at
-    the group's committed offsets: 'streamlog group describe' shows them.
+    With --group, several of these commands share the partitions, and each starts at the consumer
+    group's committed offsets. 'streamlog group describe' shows those offsets.
 
-    In JSON, bytes that are not UTF-8 are base64, and "value_encoding": "base64" says so. A terminal
-    gets control characters as escapes, a pipe the bytes as they are.
+    In JSON, bytes that are not UTF-8 are encoded as base64 and marked with "value_encoding":
+    "base64". Control characters are escaped on a terminal. A pipe receives the bytes unchanged.
     """
     names = list(dict.fromkeys(topics or []))
     if not names and not pattern:

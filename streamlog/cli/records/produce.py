@@ -73,12 +73,15 @@ def produce(
         str,
         typer.Argument(metavar="TOPIC", help="Topic to write to.", autocompletion=complete_topics),
     ],
-    key: Annotated[str | None, typer.Option("--key", "-k", help="One key for all lines.")] = None,
+    key: Annotated[
+        str | None, typer.Option("--key", "-k", help="Use this key for every record.")
+    ] = None,
     key_separator: Annotated[
         str | None,
         typer.Option(
             metavar="TEXT",
-            help=r"What stands between key and value, as : or '\t'; a line without it has no key.",
+            help="The text between key and value, such as : or '\\t'. A line without it has "
+            "no key.",
         ),
     ] = None,
     template: Annotated[
@@ -96,7 +99,10 @@ def produce(
     header: Annotated[
         list[str] | None,
         typer.Option(
-            "--header", "-H", metavar="NAME=VALUE", help="For every record; may be repeated."
+            "--header",
+            "-H",
+            metavar="NAME=VALUE",
+            help="Add this header to every record; may be repeated.",
         ),
     ] = None,
     null: Annotated[
@@ -113,34 +119,36 @@ def produce(
             "-p",
             metavar="N",
             parser=whole_number(0, ID_MAX),
-            help="Default: by the key; without a key, spread.",
+            help="The partition to write to. Default: chosen by the key. Records without a "
+            "key are spread over the partitions.",
         ),
     ] = None,
     timestamp: Annotated[
         str | None,
         typer.Option(
             metavar="TIME",
-            help=f"Of every record: {TIMES}. Default: now.",
+            help=f"The timestamp of every record: {TIMES}. Default: now.",
         ),
     ] = None,
     file: Annotated[
         Path | None,
-        typer.Option("--file", metavar="FILE", help="Read this instead of standard input."),
+        typer.Option("--file", metavar="FILE", help="Read this file instead of standard input."),
     ] = None,
     encoding: Annotated[
         str | None,
         typer.Option(
             metavar="NAME",
-            help="How the input is written: utf-8, utf-16, windows-1252, ...; it is stored as UTF-8."
-            " Default: as its byte-order mark says, else the bytes as they are.",
+            help="The input's encoding, such as utf-8, utf-16 or windows-1252. It is "
+            "converted to UTF-8. Default: follow the byte-order mark, or keep the bytes "
+            "unchanged if there is none.",
         ),
     ] = None,
     raw: Annotated[
         bool,
         typer.Option(
             "--raw",
-            help="The bytes of each line as they are, up to its newline: no byte-order mark, no"
-            " carriage return and no blank line is left out.",
+            help="Store the exact bytes of each line up to its newline. This keeps byte-order "
+            "marks, carriage returns and blank lines.",
         ),
     ] = False,
     from_line: Annotated[
@@ -148,7 +156,7 @@ def produce(
         typer.Option(
             metavar="N",
             parser=whole_number(1),
-            help="Begin with this line: where the last attempt says that it stopped.",
+            help="Start at this line, to resume where an earlier run reported that it stopped.",
         ),
     ] = 1,
     rate: Annotated[
@@ -156,10 +164,12 @@ def produce(
         typer.Option(
             metavar="N",
             parser=whole_number(1, RATE_MAX),
-            help="At most so many records a second, evenly.",
+            help="Send at most this many records per second, evenly spaced.",
         ),
     ] = None,
-    compression: Annotated[Compression, typer.Option(help="Of the batches.")] = Compression.ZSTD,
+    compression: Annotated[
+        Compression, typer.Option(help="How batches are compressed.")
+    ] = Compression.ZSTD,
     timeout: Annotated[
         int,
         typer.Option(
@@ -169,7 +179,11 @@ def produce(
         ),
     ] = 30,
     report: Annotated[
-        bool, typer.Option("--report", help="Print where each record was stored, as that is known.")
+        bool,
+        typer.Option(
+            "--report",
+            help="Print the partition and offset of each record when it is acknowledged.",
+        ),
     ] = False,
     output: OutputOption = Output.TABLE,
     *,
@@ -187,23 +201,23 @@ def produce(
         typer.Option(
             metavar="N",
             parser=whole_number(1),
-            help="Begin with this object of a JSON array, as --from-line begins with a line.",
+            help="Start at this object of a JSON array, as --from-line does for lines.",
         ),
     ] = 1,
     target: Target,
 ) -> None:
     r"""Write lines, CSV rows or JSON objects as records.
 
-    Lines are sent as they come. The command ends with its input, when a majority of the replicas
-    has every record on disk: that is what exit code 0 says. Ctrl-C ends it, too, with exit code 130,
-    when what was sent until then is stored. Whatever ends it early, it tells how many records are
-    stored, and at which line to go on.
+    Lines are sent as they are read. Exit code 0 means that the input has ended and a majority of
+    the replicas has every record on disk. After Ctrl-C, the command waits for the records that it
+    has sent, and exits with code 130. Whenever it ends early, it reports how many records are
+    stored and the line to resume from.
 
-    Files may be as Windows saves them: where the first line ends with \r\n, all lines may. Blank
-    lines at the end are no records. What a program sends by --format is taken exactly: there only
-    \n ends a line, and a \r before it belongs to the value.
+    If the first line ends with \r\n, as in files saved on Windows, any line may. Trailing blank
+    lines are skipped. Piped input that is read with a --format template is taken exactly: only \n
+    ends a line, and a \r before it belongs to the value.
 
-    With --report -o json a line of JSON tells of each record; -o json alone prints a summary.
+    -o json prints a summary. With --report, it prints one line of JSON per record instead.
     """
     headers = [parse_header(text) for text in header or []]
     stamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)

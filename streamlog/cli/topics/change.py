@@ -51,7 +51,7 @@ async def create(
             "-p",
             low=0,
             high=PARTITIONS_MAX,
-            meaning="1 to 10,000; 0: the cluster's default.",
+            meaning="The number of partitions, 1 to 10,000. 0 uses the cluster's default.",
         ),
     ] = 0,
     replication_factor: Annotated[
@@ -61,7 +61,7 @@ async def create(
             "-r",
             low=0,
             high=REPLICAS_MAX,
-            meaning="1 to 7; 0: the cluster's default.",
+            meaning="Replicas per partition, 1 to 7. 0 uses the cluster's default.",
         ),
     ] = 0,
     config: Annotated[
@@ -71,8 +71,8 @@ async def create(
             "--set",
             "-c",
             metavar="KEY=VALUE",
-            help="A setting, like retention.ms=7d; may be repeated. Keys:"
-            f" {', '.join(TOPIC_SETTINGS)}.",
+            help="A setting, such as retention.ms=7d; may be repeated. Keys: "
+            f"{', '.join(TOPIC_SETTINGS)}.",
             autocompletion=complete_settings,
         ),
     ] = None,
@@ -121,7 +121,7 @@ async def alter(
             "--config",
             "-c",
             metavar="KEY=VALUE",
-            help="Set it; may be repeated.",
+            help="Change a setting; may be repeated.",
             autocompletion=complete_settings,
         ),
     ] = None,
@@ -130,7 +130,7 @@ async def alter(
         typer.Option(
             "--unset",
             metavar="KEY",
-            help="Back to the default; may be repeated.",
+            help="Reset a setting to its default; may be repeated.",
             autocompletion=complete_keys,
         ),
     ] = None,
@@ -140,7 +140,7 @@ async def alter(
             "--replication-factor",
             "-r",
             high=REPLICAS_MAX,
-            meaning="Replicas of each partition; 1 to 7. New ones are copied.",
+            meaning="Replicas per partition, 1 to 7. The data is copied to new replicas.",
         ),
     ] = None,
     wait: Wait = True,
@@ -148,10 +148,10 @@ async def alter(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Change a topic's settings, or how many replicas it has.
+    """Change a topic's settings or replication factor.
 
-    All settings that are named or, when one of them is refused, none. With --replication-factor the
-    command waits until each partition has so many replicas; clients notice nothing.
+    If one setting is refused, none is changed. With --replication-factor, the command waits until
+    each partition has that many replicas. Clients are not interrupted.
     """
     changes = parse_pairs(set_ or [], TOPIC_SETTINGS)
     has_settings = bool(changes or unset)
@@ -199,7 +199,8 @@ async def add_partitions(
         number_argument(
             "N",
             high=PARTITIONS_MAX,
-            meaning="Partitions it shall have afterwards; more than now, at most 10,000.",
+            meaning="The new total number of partitions. It must be higher than now, and at most "
+            "10,000.",
         ),
     ],
     wait: LeadersWait = True,
@@ -210,8 +211,8 @@ async def add_partitions(
 ) -> None:
     """Add partitions to a topic.
 
-    They are never taken away again, and new records of a key may go to another partition than
-    its old ones.
+    Partitions cannot be removed again. New records with a given key may go to a different partition
+    than its earlier records.
     """
     number = counted(partitions, "partition")
     await confirm(
@@ -234,7 +235,9 @@ async def delete(
     target: Target,
     topics: Annotated[
         list[str],
-        typer.Argument(metavar="TOPIC...", help="One or several.", autocompletion=complete_topics),
+        typer.Argument(
+            metavar="TOPIC...", help="The topics to delete.", autocompletion=complete_topics
+        ),
     ],
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -242,7 +245,7 @@ async def delete(
 ) -> None:
     """Delete topics and their data.
 
-    When one of several does not exist, none is deleted.
+    If one of the topics does not exist, none is deleted.
     """
     names = list(dict.fromkeys(topics))
     if not dry_run:

@@ -8,7 +8,7 @@ from streamlog.cli.topics.trim import trim
 
 TOPIC = Group(
     "topic",
-    "Topics: create, list, describe, alter, trim, delete.",
+    "Create, inspect, change and delete topics.",
     Command(
         "create",
         change.create,

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 async def list_topics(
     admin: Admin,
     size: Annotated[
-        bool, typer.Option("--size", help="Also what they take on disk, on all nodes together.")
+        bool, typer.Option("--size", help="Also show the disk usage, summed over all nodes.")
     ] = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -62,9 +62,9 @@ async def list_topics(
 async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output.TABLE) -> None:
     """Show a topic's partitions, replicas, sizes and settings.
 
-    Each setting tells whether its value is the topic's own or the default. A replica whose node
-    does not answer is left out, of the sizes too, and is not in sync. Between start and end lie at
-    most so many records: control batches take offsets, too.
+    Each setting shows whether its value is the topic's own or the default. A replica whose node
+    does not answer is left out of the list and the sizes, and does not count as in sync. The record
+    count is an upper bound, because control batches also use offsets.
     """
     from streamlog.client import PermissionDenied
 
@@ -167,15 +167,15 @@ async def offsets(
         str | None,
         typer.Option(
             metavar="TIME",
-            help=f"Also the first offset at or after a time: {TIMES}.",
+            help=f"Also show the first offset at or after this time: {TIMES}.",
         ),
     ] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Show where each partition begins and ends.
+    """Show the start and end offset of each partition.
 
-    The end is exclusive. Between the two lie at most so many records: control batches take
-    offsets, too.
+    The end is exclusive. The difference is an upper bound on the number of records, because control
+    batches also use offsets.
     """
     moment = None if at is None else parse_time("--at", at)
     pairs = [(topic, each.partition) for each in (await admin.describe_topic(topic)).partitions]

@@ -21,9 +21,14 @@ AFTERWARDS: Final = (
 )
 
 LeadersWait = Annotated[
-    bool, typer.Option("--wait/--no-wait", help="Wait until every partition has a leader, or not.")
+    bool,
+    typer.Option(
+        "--wait/--no-wait", help="Wait until every partition has a leader, or return at once."
+    ),
 ]
-LeadersTimeout = Annotated[int, timeout_option("Longest wait for leaders; exit code 1 after it.")]
+LeadersTimeout = Annotated[
+    int, timeout_option("How long to wait for leaders before exiting with code 1.")
+]
 
 
 async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:

@@ -29,7 +29,7 @@ async def trim(
         str,
         typer.Option(
             metavar="PLACE",
-            help=f"Delete what is before a place: {PLACES}.",
+            help=f"Delete the records before this position: {PLACES}.",
         ),
     ],
     partitions: Annotated[
@@ -44,9 +44,9 @@ async def trim(
 ) -> None:
     """Delete the oldest records of a topic.
 
-    They are gone for ever, and readers who stand there go on at the new start. A batch that holds
-    the place is kept whole, so that a partition may begin a little before it. What goes is counted
-    in offsets: control batches take some, too.
+    The records are deleted permanently, and readers that were among them continue at the new start.
+    The batch that contains the position is kept whole, so a partition may start slightly before it.
+    The amount is reported in offsets, which control batches also use.
     """
     place = parse_place("--before", before)
     chosen = TopicChoice(topic, tuple(dict.fromkeys(partitions or ())) or None)

@@ -24,4 +24,6 @@ def test_options_and_settings_are_each_in_one_place() -> None:
     assert "| `--retention-check-ms" not in server
     assert "--stop-with-input" not in page
     produce = page.partition("## streamlog produce\n")[2].partition("\n## ")[0]
-    assert "| `--compression <zstd\\|none>` | Of the batches. [default: zstd] |" in produce
+    assert (
+        "| `--compression <zstd\\|none>` | How batches are compressed. [default: zstd] |" in produce
+    )

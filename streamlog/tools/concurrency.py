@@ -1,4 +1,4 @@
-"""Work on many partitions or groups side by side."""
+"""Runs a coroutine for each of many items, with a limit on how many run at a time."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ ResultT = TypeVar("ResultT")
 async def for_each(
     items: Iterable[ItemT], work: Callable[[ItemT], Awaitable[ResultT]]
 ) -> dict[ItemT, ResultT]:
-    """The results by item. The first error ends the other work, and is raised as it is."""
+    """Return the result of `work` for each item. The first error cancels the rest and is raised
+    unwrapped.
+    """
     room = asyncio.Semaphore(AT_ONCE)
 
     async def one(item: ItemT) -> ResultT:

@@ -1,4 +1,4 @@
-"""So many a second, evenly."""
+"""Spreads events evenly over time, at a given rate."""
 
 from __future__ import annotations
 
@@ -7,30 +7,34 @@ from collections.abc import Callable
 from typing import Final
 
 AHEAD_S_MAX: Final = 0.002
-"""Turns that are due so soon are taken at once: the event loop sleeps no shorter than that."""
+"""A turn that is due within this time is taken at once, because the event loop cannot sleep less.
+"""
 BEHIND_S_MAX: Final = 0.1
-"""What was missed longer ago is not made up: a pause is no reason for a burst."""
+"""Turns that were missed longer ago are dropped, so that a pause does not cause a burst."""
 
 
 class Pacer:
-    """Gives turns at a rate.
+    """A pacer lets its caller take a given number of turns per second.
 
-    Invariant: in any stretch of t seconds it gives at most rate × (t + behind_s_max + 0.002) + 1
-    turns.
+    Invariant: in any t seconds it gives at most rate × (t + behind_s_max + 0.002) + 1 turns.
     """
 
     def __init__(
         self, per_second: float, now: Callable[[], float], *, behind_s_max: float = BEHIND_S_MAX
     ) -> None:
-        """`now`: monotonic seconds. `behind_s_max`: infinite for whoever measures, and must not
-        leave out those turns that came late."""
+        """Take the time from `now`, in monotonic seconds.
+
+        A benchmark passes an infinite `behind_s_max`, because it must not leave out late turns.
+        """
         self._interval_s = 1 / per_second
         self._now = now
         self._behind_s_max = behind_s_max
         self._due_s = now()
 
     async def turn(self) -> float:
-        """Wait until the next turn is due; returns when it was, or now when that is earlier."""
+        """Wait for the next turn. Return the time when it was due, or the current time if that is
+        earlier.
+        """
         now_s = self._now()
         wait_s = self._due_s - now_s
         if wait_s > AHEAD_S_MAX:

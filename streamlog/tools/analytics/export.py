@@ -1,4 +1,4 @@
-"""An export from its plan to the complete file; `partial_export` has what survives a crash."""
+"""Runs an export from its plan to the complete file. `partial_export` keeps what survives a crash."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ CHECKPOINT_EVERY_S: Final = 1.0
 async def export_topics(
     source: Source, choices: Sequence[TopicChoice], file_format: str, partial: PartialExport
 ) -> int:
-    """Returns the number of records in the file. Raises CommandFailed, ClientError, OSError."""
+    """Export the topics, and return the number of records. Raises CommandFailed, ClientError and
+    OSError.
+    """
     state = partial.checkpoint
     if state is None or not state.result:
         partial.check_destination()
@@ -62,7 +64,7 @@ def _fields(values: Values) -> str:
 
 
 def _resumed_values(source: Source, state: Checkpoint) -> Values:
-    """The rest has the columns of the beginning."""
+    """Return the form of the values, so that a resumed export has the columns that it began with."""
     if source.values == "json":
         return pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
     if _fields(source.values) != state.fields:
@@ -77,7 +79,7 @@ async def _append(
     state: Checkpoint,
     reporter: Reporter,
 ) -> None:
-    """Append what is left, and keep `state` in step with it."""
+    """Append the remaining records, and keep `state` up to date."""
     left = {(split.topic, split.partition): split for split in state.splits}
 
     def write(batch: pa.RecordBatch) -> None:
@@ -116,7 +118,7 @@ async def _convert(
     try:
         with (
             reporter.status() as status,
-            # By its name, pyarrow would take "12:00.parquet" for a URI.
+            # Given a name, pyarrow would take "12:00.parquet" for a URI.
             partial.converted.open("wb") as file,
             pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,
         ):
@@ -125,5 +127,5 @@ async def _convert(
                 written += len(group)
                 status.show(f"writing Parquet: {written:,} of {records:,} records")
     except BaseException:
-        partial.converted.unlink(missing_ok=True)  # it may be what fills the disk
+        partial.converted.unlink(missing_ok=True)  # It may be what filled the disk.
         raise

@@ -1,7 +1,7 @@
-"""Record batches as bytes that can be appended to a file.
+"""Encodes record batches as bytes that can be appended to an export.
 
-A Parquet file can not be appended to, and is unreadable without its end. So its batches are kept as
-compressed Arrow streams, one after the other, and converted when all are there.
+A Parquet file cannot be appended to, and is unreadable without its footer. So its batches are kept
+as a series of compressed Arrow streams, and are converted when all have been written.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from streamlog.model.csv_escaping import FORMULA, NUMBER, TEXT_MARK, csv_cell
 from streamlog.model.text import text_of
 
 ROW_GROUP_BYTES: Final = 64 * 1024 * 1024
-"""In memory."""
+"""The size of a Parquet row group, measured in memory."""
 _TEXT_NAMES: Final = ("timestamp_ms", "key_encoding", "invalid_value_encoding")
-"""Columns that only text has, beside unfolded fields."""
+"""The columns that only the text formats have. Fields of values must not take these names."""
 
 
 def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
-    """What to append for a batch."""
+    """Return the bytes to append for a batch."""
     sink = pa.BufferOutputStream()
     if file_format == "parquet":
         options = pa.ipc.IpcWriteOptions(compression="zstd")
@@ -49,7 +49,7 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
 
 
 def row_groups(streams: Path) -> Iterator[pa.Table]:
-    """What `encode` made for Parquet, in bounded parts."""
+    """Yield what `encode` wrote for Parquet, as tables of about ROW_GROUP_BYTES."""
     with pa.OSFile(str(streams)) as file:
         while file.tell() < file.size():
             parts, size_bytes = [], 0
@@ -60,7 +60,10 @@ def row_groups(streams: Path) -> Iterator[pa.Table]:
 
 
 def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
-    """Keys and values as `consume -o json` has them: text, or base64 and a column that says so."""
+    """Yield the columns, with keys and values as `consume -o json` prints them.
+
+    Bytes that are not UTF-8 become base64, and an additional column says so.
+    """
     stored = ("key", "value" if batch.schema == SCHEMA else "invalid_value")
     for name, column in zip(
         column_names(batch.schema.names, _TEXT_NAMES), batch.columns, strict=True
@@ -90,7 +93,7 @@ def _json_lines(batch: pa.RecordBatch) -> Iterator[str]:
 
 
 def _flat(name: str, column: pa.Array) -> pa.Array:
-    """CSV has neither nested values nor bytes."""
+    """Convert nested values and bytes to text, because CSV has neither."""
     if pa.types.is_nested(column.type):
         return pa.array(
             [v if v is None else _json(v) if v else "[]" for v in _plain(name, column)], pa.string()
@@ -99,7 +102,7 @@ def _flat(name: str, column: pa.Array) -> pa.Array:
 
 
 def _cells(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """`csv_cell` of a whole column."""
+    """Apply `csv_cell` to a whole column."""
     if column.type != pa.string():
         return column
     is_formula = pc.match_substring_regex(column, FORMULA)
@@ -110,7 +113,7 @@ def _cells(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def _plain(name: str, column: pa.Array) -> list[object]:
-    """Values that JSON has."""
+    """Return a column as values that JSON can represent."""
     values: list[Any] = column.to_pylist()
     if name == "headers":
         return [each and [h | text_of("value", h["value"]) for h in each] for each in values]
@@ -120,7 +123,7 @@ def _plain(name: str, column: pa.Array) -> list[object]:
 
 
 def _json_value(value: object) -> object:
-    """Bytes, times, NaN and infinities as strings, as in protobuf's JSON."""
+    """Convert bytes, times, NaN and infinities to strings, as protobuf's JSON does."""
     match value:
         case dict():
             return {name: _json_value(each) for name, each in value.items()}

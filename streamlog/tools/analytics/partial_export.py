@@ -1,13 +1,13 @@
-"""The folder of an unfinished export, FILE.streamlog-partial, locked by the command that writes it.
+"""Manages FILE.streamlog-partial, the folder of an unfinished export. The writing command locks it.
 
 | file | content |
 |---|---|
-| `data` | the records so far, only appended to |
-| `checkpoint.json` | how much of `data` counts, and which offsets are left; replaced whole |
-| `converted` | the result, where that is not `data` itself |
+| `data` | The records so far. It is only appended to. |
+| `checkpoint.json` | The valid size of `data`, and the offsets that are left. It is replaced whole. |
+| `converted` | The result, unless that is `data` itself. |
 
-Invariant: `data` is fsynced before a checkpoint counts it, and is cut back to the checkpoint before
-it is appended to again. So each record is in it once, wherever the command stopped.
+Invariant: `data` is fsynced before a checkpoint counts it, and is truncated to the checkpoint
+before it is appended to again. So it has each record once, wherever the command stopped.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ _START_OVER: Final = "--start-over discards it"
 
 @dataclass(slots=True)
 class Checkpoint:
-    """How far an export is."""
+    """A checkpoint records how far an export has come."""
 
     request: str
     """The arguments that decide what is in the file."""
     splits: list[Split]
-    """Left to read."""
+    """The offsets that are left to read."""
     fields: str
-    """The Arrow schema of unfolded values, in hex."""
+    """The Arrow schema of the values' fields, in hexadecimal."""
     records: int = 0
     size_bytes: int = 0
     result: str = ""
-    """Name of the complete file, which only has to be moved."""
+    """The name of the complete file, which only has to be moved. It is empty until then."""
     version: int = VERSION
 
 
 class PartialExport:
-    """The files; get it from `partial_export`."""
+    """The files of an unfinished export. Get an instance from `partial_export`."""
 
     def __init__(self, destination: Path, request: str, overwrite: bool) -> None:
         self._destination, self.request, self._overwrite = destination, request, overwrite
@@ -55,7 +55,7 @@ class PartialExport:
         self.data, self.converted = self.folder / "data", self.folder / "converted"
         self._saved, self._new = self.folder / "checkpoint.json", self.folder / "checkpoint.new"
         self.checkpoint: Checkpoint | None = None
-        """None while there is nothing to resume."""
+        """The saved checkpoint, or None while there is nothing to resume."""
 
     def load(self) -> None:
         """Read the checkpoint, if there is one. Raises CommandFailed."""
@@ -78,13 +78,15 @@ class PartialExport:
         self.checkpoint = found
 
     def open_data(self) -> BinaryIO:
-        """To append to, from the checkpoint on."""
+        """Truncate `data` to the checkpoint, and open it for appending."""
         self.data.touch()
         os.truncate(self.data, self.checkpoint.size_bytes if self.checkpoint else 0)
         return self.data.open("ab")
 
     def save(self, checkpoint: Checkpoint) -> None:
-        """Make it durable, after what it counts, which must have been flushed."""
+        """Fsync the data, which the caller must have flushed, and then store the checkpoint
+        durably.
+        """
         _fsync(self.folder / checkpoint.result if checkpoint.result else self.data)
         self._new.write_text(json.dumps(asdict(checkpoint)))
         _fsync(self._new)
@@ -93,7 +95,7 @@ class PartialExport:
         _fsync(self.folder)
 
     def check_destination(self) -> None:
-        """Raises CommandFailed unless the result may be put there."""
+        """Raise CommandFailed unless the result may be written to the destination."""
         path = self._destination
         if path.is_symlink() or (path.exists() and not path.is_file()):
             raise CommandFailed(
@@ -103,7 +105,7 @@ class PartialExport:
             raise CommandFailed(f"{path} exists; --overwrite replaces it", EXIT_USAGE)
 
     def publish(self, result: str) -> None:
-        """Move the result to its place, unless a run before did. Raises CommandFailed."""
+        """Move the result to the destination, unless an earlier run did. Raises CommandFailed."""
         if (self.folder / result).exists():
             self.check_destination()
             (self.folder / result).replace(self._destination)
@@ -111,7 +113,7 @@ class PartialExport:
         self.discard()
 
     def discard(self) -> None:
-        """Delete its own files, the checkpoint first."""
+        """Delete the export's own files, beginning with the checkpoint."""
         for path in (self._saved, self._new, self.data, self.converted):
             path.unlink(missing_ok=True)
         self.checkpoint = None
@@ -121,9 +123,9 @@ class PartialExport:
 def partial_export(
     destination: Path, request: str, note: Note, *, overwrite: bool, start_over: bool
 ) -> Iterator[PartialExport]:
-    """A new export, or the unfinished one; the folder stays only if there is something to resume.
+    """Yield a new export or the unfinished one. Raises CommandFailed.
 
-    Raises CommandFailed.
+    Afterwards the folder remains only if there is something to resume.
     """
     partial = PartialExport(destination, request, overwrite)
     if start_over or not partial.folder.exists():
@@ -138,7 +140,7 @@ def partial_export(
             finally:
                 if partial.checkpoint is None:
                     partial.discard()
-                    with suppress(OSError):  # somebody has put a file into it
+                    with suppress(OSError):  # Somebody may have put a file into it.
                         partial.folder.rmdir()
     except OSError as error:
         raise CommandFailed(

@@ -1,10 +1,11 @@
-"""SQL over topics: DuckDB runs in threads, and pulls record batches from the event loop.
+"""Runs SQL over topics. DuckDB runs in threads, and pulls record batches from the event loop.
 
-A topic becomes a table when DuckDB says that it lacks one of that name, so nothing here parses SQL.
-A statement that reads the catalog, such as `show tables`, first gets a table for every topic.
+A topic becomes a table when DuckDB reports that a table of its name is missing, so nothing here
+parses SQL. Before a statement that reads the catalog, such as `show tables`, every topic gets a
+table.
 
-Invariant: every scan of a table is a reading of its own over the same splits. So both sides of a
-self-join see the same records, whatever is written meanwhile.
+Invariant: every scan of a table reads the same splits anew. So both sides of a self-join see the
+same records, whatever is written meanwhile.
 """
 
 from __future__ import annotations
@@ -41,19 +42,19 @@ _CATALOG_COLUMNS: Final = re.compile(
 )
 """These may list their columns too."""
 ROWS_AT_ONCE: Final = 10_000
-"""The columns of a table are aligned within so many."""
+"""The number of rows that are printed at a time. A table's columns are aligned within them."""
 SAMPLE_RECORDS: Final = 1_000
 """A list of all tables takes a topic's fields from this many of each partition's last records."""
 _SILENT: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
-"""They prepare a query; their "Success" does not belong into its output."""
+"""These statements prepare a query, so their "Success" is not printed."""
 _SETTINGS: Final = {
     "autoinstall_known_extensions": False,
     "autoload_known_extensions": False,
-    "python_enable_replacements": False,  # or variables of this module would pass for tables
+    "python_enable_replacements": False,  # Otherwise Python variables would pass for tables.
 }
 
 _PLAIN: Final = Layout("bytes", keep_invalid=False).schema
-"""The columns of a topic whose values are not unfolded."""
+"""The columns of a topic whose values are read as bytes."""
 
 Row = Sequence[str | None]
 PrintRows = Callable[[Sequence[str], Sequence[Row], bool], None]
@@ -62,7 +63,7 @@ Batches = AsyncGenerator[pa.RecordBatch, None]
 
 
 async def run_query(source: Source, sql: str, output: str, print_rows: PrintRows) -> None:
-    """Print the result of each statement. Raises CommandFailed, ClientError."""
+    """Pass the result of each statement to `print_rows`. Raises CommandFailed and ClientError."""
     async with source.connect() as client:
         with (
             tempfile.TemporaryDirectory(prefix="streamlog-query-") as spill,
@@ -73,7 +74,9 @@ async def run_query(source: Source, sql: str, output: str, print_rows: PrintRows
 
 
 class _Table:
-    """Arrow's PyCapsule interface: DuckDB asks for a new stream for each scan."""
+    """A table with Arrow's PyCapsule interface, through which DuckDB gets a new stream for each
+    scan.
+    """
 
     def __init__(self, schema: pa.Schema, scan: Callable[[], Iterator[pa.RecordBatch]]) -> None:
         self._schema, self._scan = schema, scan
@@ -95,9 +98,9 @@ class _Query:
         self._tables: set[str] = set()
         self._has_all_topics = False
         self._scans: dict[Batches, asyncio.Future[pa.RecordBatch | None]] = {}
-        """With the last request for a batch of each."""
+        """The open scans, each with its last request for a batch."""
         self._failure: Exception | None = None
-        """Of a scan; DuckDB hands on only its text."""
+        """The exception of a failed scan. DuckDB passes on only its text."""
 
     async def run(self, output: str, print_rows: PrintRows) -> None:
         try:
@@ -130,7 +133,9 @@ class _Query:
         return statements
 
     async def _bind(self, statement: duckdb.Statement) -> duckdb.DuckDBPyRelation | None:
-        """A statement that is no query is carried out at once."""
+        """Return a statement's relation, after registering its topics. Other statements than
+        queries run now.
+        """
         while True:
             try:
                 return await in_thread(partial(self._database.sql, statement), self._interrupt)
@@ -216,7 +221,9 @@ class _Query:
         return Layout(values, self._source.keep_invalid).schema
 
     async def _refuse_ambiguous(self, topic: str) -> None:
-        """DuckDB would read one topic for both "orders" and "Orders"."""
+        """Refuse SQL that names both "orders" and "Orders", because DuckDB would read one topic for
+        both.
+        """
         async with self._client.admin() as admin:
             others = {each.name for each in await admin.list_topics()} - {topic}
         for name in re.findall(re.escape(topic), self._sql, re.IGNORECASE):
@@ -253,7 +260,7 @@ class _Query:
 
 
 def _told(error: duckdb.Error) -> CommandFailed:
-    """In one line, without DuckDB's copy of the statement."""
+    """Return DuckDB's error on one line, without its copy of the statement."""
     message = " ".join(str(error).partition("\nLINE ")[0].split())
     if isinstance(error, duckdb.ParserException):
         message += '; "offset", and names with a hyphen or a dot, need double quotes'
@@ -263,18 +270,18 @@ def _told(error: duckdb.Error) -> CommandFailed:
 
 
 def text_rows(result: duckdb.DuckDBPyRelation, output: str) -> Generator[list[Row], None, None]:
-    """Run the query; each cell is text, or JSON text. Raises duckdb.Error."""
+    """Run the query, and yield its rows with each cell as text or JSON text. Raises duckdb.Error."""
     cells = []
     for number, kind in enumerate(map(str, result.types), 1):
-        cell = f"#{number}"  # a name may be there twice
+        cell = f"#{number}"  # Columns are selected by position, because names may repeat.
         if kind == "BLOB":
             cell = f"coalesce(try(decode({cell})), {cell}::varchar)"
-        elif kind in ("FLOAT", "DOUBLE") and output == "json":  # which has no NaN
+        elif kind in ("FLOAT", "DOUBLE") and output == "json":  # JSON has no NaN.
             cell = f"if(isfinite({cell}), to_json({cell}), to_json({cell}::varchar))"
         cells.append(f"to_json({cell})" if output == "json" else f"{cell}::varchar")
     try:
         with result.project(", ".join(cells)).to_arrow_reader(ROWS_AT_ONCE) as batches:
             for batch in filter(len, batches):
                 yield list(zip(*(column.to_pylist() for column in batch.columns), strict=True))
-    except (OSError, pa.ArrowException) as error:  # DuckDB's, as Arrow hands it on
+    except (OSError, pa.ArrowException) as error:  # Arrow wraps DuckDB's errors in these.
         raise duckdb.Error(str(error)) from None

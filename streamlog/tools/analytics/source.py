@@ -1,4 +1,4 @@
-"""What `export` and `query` read: from their options to splits, columns and record batches."""
+"""Turns the options of `export` and `query` into splits and columns."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ STATUS_EVERY_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A cluster, and the options that say what to read of it."""
+    """A source is a cluster, the range to read from it, and the form of the values."""
 
     new_client: Callable[[], Client]
     range: Range
@@ -30,7 +30,9 @@ class Source:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
-        """A client; an invalid value is told with the command line's ways out."""
+        """Yield a client. An InvalidValue becomes a CommandFailed that names the options to avoid
+        it.
+        """
         try:
             async with self.new_client() as client:
                 yield client
@@ -41,7 +43,7 @@ class Source:
             ) from error
 
     async def splits(self, client: Client, choices: Sequence[TopicChoice]) -> list[Split]:
-        """One for each partition. Raises CommandFailed, ClientError, ValueError."""
+        """Return one split per partition. Raises CommandFailed, ClientError and ValueError."""
         logs = {
             (log.topic, log.partition): log
             for choice in choices
@@ -61,7 +63,7 @@ class Source:
         return splits
 
     async def values_of(self, client: Client, splits: Sequence[Split]) -> Values:
-        """`values`, with the schema of these splits in place of "json"."""
+        """Return `values`, or the schema that these splits have if it is "json"."""
         if self.values != "json":
             return self.values
         reading = client.read_splits(splits)

@@ -1,4 +1,4 @@
-"""Blocking work of a command, off its event loop."""
+"""Runs blocking work outside the event loop."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ ResultT = TypeVar("ResultT")
 async def in_thread(
     work: Callable[[], ResultT], interrupt: Callable[[], None] = lambda: None
 ) -> ResultT:
-    """As `asyncio.to_thread`; but when it is cancelled it interrupts the work and waits for its end,
-    so that the caller may close what the work uses."""
+    """Run `work` like `asyncio.to_thread`, but on cancellation interrupt it and wait for its end.
+
+    The caller may therefore close whatever the work uses.
+    """
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:
         await asyncio.wait([running])
@@ -23,5 +25,5 @@ async def in_thread(
         while not running.done():
             interrupt()
             await asyncio.wait([running], timeout=INTERRUPT_EVERY_S)
-        running.exception()  # else asyncio logs that of interrupted work
+        running.exception()  # Otherwise asyncio logs the exception of interrupted work.
     return running.result()

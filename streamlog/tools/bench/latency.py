@@ -1,7 +1,7 @@
-"""Latencies of any number of events, in bounded memory.
+"""Records any number of latencies in bounded memory, with the layout of HdrHistogram.
 
-Microseconds below 1,024 are counted one by one; above, 512 buckets between any power of two and
-the next, so that a percentile is wrong by less than 0.2 %. (The layout is that of HdrHistogram.)
+Each value below 1,024 microseconds has its own bucket. Above that, 512 buckets lie between one
+power of two and the next, so the error of a percentile is below 0.2 %.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ _HALF: Final = 1 << (_EXACT_BITS - 1)
 
 
 class Latencies:
-    """Counts latencies, and tells their percentiles.
+    """A histogram of latencies, which returns their percentiles.
 
-    Invariant: `count` is the sum of all buckets, and `max_us` the largest value that was added.
+    Invariant: `count` is the sum of all buckets, and `max_us` is the largest value that was added.
     """
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Latencies:
         self._buckets: dict[int, int] = {}
 
     def add(self, latency_us: int) -> None:
-        """One more; below 0 counts as 0."""
+        """Count one latency. A negative value counts as 0."""
         latency_us = max(latency_us, 0)
         shift = max(latency_us.bit_length() - _EXACT_BITS, 0)
         bucket = shift * _HALF + (latency_us >> shift)
@@ -34,8 +34,7 @@ class Latencies:
         self.max_us = max(self.max_us, latency_us)
 
     def percentile_us(self, fraction: float) -> int:
-        """The least latency that at least this share (above 0, up to 1) of all has not exceeded;
-        0 when there are none."""
+        """Return the percentile for a fraction above 0 and up to 1, or 0 if nothing was added."""
         rank = math.ceil(fraction * self.count)
         for bucket in sorted(self._buckets):
             rank -= self._buckets[bucket]
@@ -45,6 +44,6 @@ class Latencies:
 
 
 def _highest(bucket: int) -> int:
-    """The largest latency that falls into a bucket."""
+    """Return the largest latency that falls into a bucket."""
     shift = max(bucket // _HALF - 1, 0)
     return ((bucket - shift * _HALF + 1) << shift) - 1

@@ -1,6 +1,6 @@
-"""Writing and reading as fast as the client can, or at a rate, and measuring it.
+"""Produces and consumes at full speed or at a given rate, and measures that.
 
-Only the public client is used: what is measured is what an application gets.
+It uses only the public client, so it measures what an application gets.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 VALUES_MAX: Final = 1_024
 VALUES_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of the different values that are sent in turn."""
+"""The limit on the total size of the distinct values, which are sent in rotation."""
 YIELD_EVERY_RECORDS: Final = 256
 RECORDS_AT_ONCE: Final = 10_000
 POLL_MS: Final = 200
@@ -31,15 +31,18 @@ POLL_MS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """When to stop; None: not because of that."""
+    """A run stops at whichever limit it reaches first. None means no limit."""
 
     records: int | None
     seconds: float | None
 
 
 def values_of(record_bytes: int) -> list[bytes]:
-    """Different values of that size, hexadecimal digits: zstd halves them, as it does much of
-    what applications write."""
+    """Return random values of this size.
+
+    They are hexadecimal digits, which zstd compresses to half, like much of what applications
+    write.
+    """
     count = max(1, min(VALUES_MAX, VALUES_BYTES_MAX // record_bytes))
     return [os.urandom((record_bytes + 1) // 2).hex().encode()[:record_bytes] for _ in range(count)]
 
@@ -54,9 +57,9 @@ async def produce_load(
     rate: int | None,
     latencies: Latencies | None,
 ) -> None:
-    """Write records without keys until a limit, and wait for the acknowledgements.
+    """Write records without keys until a limit is reached, and wait for the acknowledgements.
 
-    Raises ClientError, CommandFailed (records were not stored).
+    Raises ClientError, or CommandFailed if records were not stored.
     """
     from streamlog.client import NotReady
 
@@ -79,7 +82,7 @@ async def produce_load(
         if pacer is not None:
             due_s = await pacer.turn()
         if sent % YIELD_EVERY_RECORDS == 0:
-            await asyncio.sleep(0)  # so that batches leave
+            await asyncio.sleep(0)  # Let the producer send its batches.
         if (
             limits.seconds is not None
             and (pacer is not None or sent % YIELD_EVERY_RECORDS == 0)
@@ -89,7 +92,7 @@ async def produce_load(
         value = values[sent % len(values)]
         delivery: Any = None
         if latencies is not None:
-            # At a rate a record that waits for others that are slow is late itself.
+            # At a fixed rate, latency counts from when the record was due, not when it was sent.
             delivery = partial(acknowledged, loop.time() if pacer is None else due_s)
         while True:
             try:
@@ -110,10 +113,10 @@ async def produce_load(
 async def consume_load(
     consumer: Consumer, topic: str, progress: Meter, limits: Limits, *, follow: bool
 ) -> tuple[float | None, float]:
-    """Read all partitions from their beginning until a limit or, unless it shall follow, to the end
-    as it is now.
+    """Read all partitions from their start until a limit or, without `follow`, until their current
+    end.
 
-    Returns the seconds to the first and to the last records. Raises ClientError.
+    Return the seconds until the first and until the last records arrived. Raises ClientError.
     """
     loop = asyncio.get_running_loop()
     pairs = [(topic, number) for number in await consumer.partitions_for(topic)]

@@ -1,4 +1,6 @@
-"""CAs, and the certificates that they issue: ECDSA P-256, with the extensions of RFC 5280. No I/O."""
+"""Creates CAs and issues certificates, with ECDSA P-256 and the extensions of RFC 5280. It does no
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 CA_VALIDITY: Final = timedelta(days=3_653)
 VALIDITY: Final = timedelta(days=365)
 BACKDATING: Final = timedelta(hours=1)
-"""A machine whose clock is behind accepts a new certificate, too."""
+"""How early a certificate becomes valid, so that a machine whose clock is behind accepts it."""
 
 SERVER: Final = (ExtendedKeyUsageOID.SERVER_AUTH,)
 CLIENT: Final = (ExtendedKeyUsageOID.CLIENT_AUTH,)
@@ -47,17 +49,20 @@ class CertifiedKey:
 
 
 def bundle(certificates: Iterable[x509.Certificate]) -> bytes:
-    """As PEM, one after the other."""
+    """Return the certificates as concatenated PEM."""
     return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
-    """Of the curve that every TLS library has."""
+    """Return a new key on P-256, which every TLS library supports."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def make_ca(name: str = "streamlog CA", validity: timedelta = CA_VALIDITY) -> CertifiedKey:
-    """A root that signs leaves only. Its name gets a random end: bundles are searched by name."""
+    """Create a root CA that may sign only leaf certificates.
+
+    Its name gets a random suffix, because TLS libraries search bundles by name.
+    """
     key, subject = new_key(), _subject(f"{name} {secrets.token_hex(4)}")
     builder = _builder(subject, key.public_key(), validity, ca=True)
     return CertifiedKey(builder.issuer_name(subject).sign(key, hashes.SHA256()), key)
@@ -72,15 +77,15 @@ def issue(
     node_id: int | None = None,
     validity: timedelta = VALIDITY,
 ) -> CertifiedKey:
-    """A new key with its certificate.
+    """Create a key and its certificate.
 
     Args:
-        ca: signs it.
-        common_name: 1 to 64 characters; of a client, its user.
+        ca: The CA that signs it.
+        common_name: 1 to 64 characters. For a client, it is the user's name.
         usages: SERVER, CLIENT or PEER.
         hosts: DNS names and IP addresses.
-        node_id: the node that a peer certificate stands for.
-        validity: from now; negative: it expired so long ago.
+        node_id: The node that a peer certificate identifies.
+        validity: The time until it expires. A negative one gives an expired certificate.
     """
     names = [_host(host) for host in hosts]
     if node_id is not None:
@@ -99,7 +104,7 @@ def sign(
     names: Sequence[x509.GeneralName],
     validity: timedelta,
 ) -> x509.Certificate:
-    """A leaf certificate for a key that exists."""
+    """Return a leaf certificate for an existing key."""
     issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca.key.public_key())
     builder = (
         _builder(subject, key, validity, ca=False)
@@ -113,7 +118,7 @@ def sign(
 
 
 def names_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
-    """Its subject alternative names."""
+    """Return a certificate's subject alternative names."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
@@ -122,7 +127,7 @@ def names_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
 
 
 def issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
-    """It bears that CA's signature."""
+    """Return whether this CA signed the certificate."""
     try:
         certificate.verify_directly_issued_by(ca)
     except (ValueError, TypeError, InvalidSignature):

@@ -1,14 +1,14 @@
-"""The directory that `streamlog certs` keeps.
+"""Maintains the directory of `streamlog certs`.
 
-    ca/peer-ca.pem   key and certificate of the CA of the node port; stays with the operator
-    ca/ca.pem        the same of listeners and clients: with two CAs no client is ever a node
-    ca/*.next.pem    during a rotation: trusted, but does not sign yet
-    ca/*.old.crt     during a rotation: still trusted, but signs no more
-    ca.crt           what clients trust
-    node-N/          a node's certs.dir: peer-ca.crt peer.crt peer.key ca.crt server.crt server.key
+    ca/peer-ca.pem   The key and certificate of the CA for the node port. The operator keeps it.
+    ca/ca.pem        The same for listeners and clients. With two CAs, no client passes for a node.
+    ca/*.next.pem    During a rotation, a CA that is trusted but does not sign yet.
+    ca/*.old.crt     During a rotation, a CA that is still trusted but no longer signs.
+    ca.crt           The CAs that clients trust.
+    node-N/          A node's certs.dir: peer-ca.crt peer.crt peer.key ca.crt server.crt server.key
     client-NAME/     ca.crt client.crt client.key
 
-Every function raises CommandFailed, and one that was interrupted can be run again.
+Every function may raise CommandFailed. One that was interrupted can be run again.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ from streamlog.tools.certs.files import PRIVATE, PUBLIC, read_certificates, read
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """What a certificate is for."""
+    """A kind says who holds a certificate, which CA signs it, and what it may be used for."""
 
     holders: str
-    """Pattern of the folders that have one."""
+    """The glob pattern of the folders that have such a certificate."""
     ca: str
     usages: Sequence[x509.ObjectIdentifier]
 
@@ -48,7 +48,7 @@ KINDS: Final = {
     "server": Kind("node-*", "ca", authority.SERVER),
     "client": Kind("client-*", "ca", authority.CLIENT),
 }
-"""By the stem of their files."""
+"""The kinds of leaf certificate, by the stem of their files."""
 
 
 def init(
@@ -57,7 +57,9 @@ def init(
     clients: Iterable[str] = (),
     validity: timedelta = VALIDITY,
 ) -> list[Path]:
-    """Make the CAs, nodes (hosts by id) and clients that are not there yet; the new folders."""
+    """Create the missing CAs, nodes and clients, and return the new folders. `nodes` maps ids to
+    hosts.
+    """
     with _locked(root, create=True):
         before = list(root.iterdir())
         for node, hosts in nodes.items():
@@ -78,13 +80,18 @@ def init(
 
 
 def renew(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
-    """Replace every leaf certificate; their paths. Keys stay, so a pair fits at every moment."""
+    """Replace every leaf certificate, and return their paths.
+
+    The keys stay, so each key matches its certificate at every moment.
+    """
     with _locked(root):
         return _reissue(root, validity, new_keys=False)
 
 
 def trust_new_cas(root: Path) -> list[Path]:
-    """Step 1 of a rotation: make new CAs, and add them to the bundles; their paths."""
+    """Run step 1 of a rotation: create new CAs and add them to the bundles. Return the bundles'
+    paths.
+    """
     with _locked(root):
         if any(root.glob("ca/*.old.crt")):
             raise _out_of_order("the last rotation is not finished", "drop")
@@ -95,8 +102,11 @@ def trust_new_cas(root: Path) -> list[Path]:
 
 
 def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
-    """Step 2: the new CAs sign from now on. Leaves get new keys, too: a rotation is how a key that
-    has leaked is revoked."""
+    """Run step 2 of a rotation: sign all leaf certificates with the new CAs, and return their
+    paths.
+
+    They also get new keys, because a rotation is the way to revoke a leaked key.
+    """
     with _locked(root):
         for path, ca in _bundles(root).items():
             cas = set(_cas(root, ca))
@@ -112,7 +122,7 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
 
 
 def drop_old_cas(root: Path) -> list[Path]:
-    """Step 3: take the old CAs out of the bundles; their paths."""
+    """Run step 3 of a rotation: remove the old CAs from the bundles. Return the bundles' paths."""
     with _locked(root):
         if any(root.glob("ca/*.next.pem")):
             raise _out_of_order("the old CAs still sign", "reissue")
@@ -128,7 +138,7 @@ def drop_old_cas(root: Path) -> list[Path]:
 
 
 def load_ca(root: Path, ca: str) -> CertifiedKey:
-    """The "peer-ca" or "ca" that signs."""
+    """Return the CA that currently signs. `ca` is "peer-ca" or "ca"."""
     path = root / "ca" / f"{ca}.pem"
     certificate, key = read_certificates(path)[0], read_key(path)
     if (
@@ -140,7 +150,7 @@ def load_ca(root: Path, ca: str) -> CertifiedKey:
 
 
 def write_pair(path: Path, pair: CertifiedKey) -> None:
-    """NAME.crt, and NAME.key beside it."""
+    """Write NAME.crt and NAME.key."""
     write(path.with_suffix(".key"), pair.key_pem, PRIVATE)
     write(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC)
 
@@ -206,7 +216,7 @@ def _leaves(root: Path) -> list[Path]:
 
 
 def _bundles(root: Path) -> dict[Path, str]:
-    """The files that say whom to trust, with their CA."""
+    """Return the path of each bundle of trusted CAs, with the name of its CA."""
     beside = [(leaf, KINDS[leaf.stem].ca) for leaf in _leaves(root)]
     return {root / "ca.crt": "ca"} | {leaf.with_stem(ca): ca for leaf, ca in beside}
 
@@ -235,7 +245,7 @@ def _write_ca(path: Path, ca: str) -> None:
 
 @contextmanager
 def _new_folder(path: Path, mode: int) -> Iterator[Path]:
-    """To be filled; it gets its name when it is whole."""
+    """Yield a temporary folder, and rename it to `path` when the caller has filled it."""
     with tempfile.TemporaryDirectory(prefix=".new-", dir=path.parent) as temporary:
         yield Path(temporary)
         Path(temporary).chmod(mode)
@@ -244,7 +254,7 @@ def _new_folder(path: Path, mode: int) -> Iterator[Path]:
 
 @contextmanager
 def _locked(root: Path, *, create: bool = False) -> Iterator[None]:
-    """One command at a time: two could leave the key of one beside the certificate of the other."""
+    """Lock the directory. Two commands at once could leave a key beside the wrong certificate."""
     try:
         if create:
             root.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""PEM files: read with errors for people, and written so that a reader never sees half of one."""
+"""Reads PEM files with readable errors, and writes them so that no reader sees a partial file."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FILE_BYTES_MAX: Final = 1 << 20
 
 
 def read_certificates(path: Path) -> list[x509.Certificate]:
-    """One or more. Raises CommandFailed."""
+    """Return the file's certificates, at least one. Raises CommandFailed."""
     try:
         return x509.load_pem_x509_certificates(_read(path))
     except (ValueError, x509.InvalidVersion) as error:
@@ -31,7 +31,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
 
 
 def read_key(path: Path) -> PrivateKeyTypes:
-    """Raises CommandFailed."""
+    """Return the file's unencrypted private key. Raises CommandFailed."""
     try:
         return load_pem_private_key(_read(path), password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
@@ -39,8 +39,11 @@ def read_key(path: Path) -> PrivateKeyTypes:
 
 
 def write(path: Path, content: bytes, mode: int) -> None:
-    """Create or replace a file atomically. Its owner and its group's right to read stay, as far as
-    this user can have it so: a node must go on reading it. Raises CommandFailed."""
+    """Create or replace a file atomically. Raises CommandFailed.
+
+    A node must still be able to read a replaced file. So it keeps its owner and its group's read
+    permission, if this user may set them.
+    """
     try:
         descriptor, temporary = tempfile.mkstemp(prefix=".new-", dir=path.parent)
         try:

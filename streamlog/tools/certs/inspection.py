@@ -1,6 +1,6 @@
-"""What certificates say, and what is wrong with them.
+"""Describes certificates, and finds their problems.
 
-A leaf is checked against the key of the same name, and the CA file, that lie beside it.
+A leaf certificate is checked against the key of the same name and the CA file in its folder.
 """
 
 from __future__ import annotations
@@ -24,8 +24,10 @@ from streamlog.tools.certs.files import read_certificates, read_key
 
 
 def inspect(path: Path) -> list[dict[str, Any]]:
-    """A row for each certificate of a file, or of a directory and its folders; one for all copies
-    of a CA. Raises CommandFailed when there is no file to look at."""
+    """Return a row for each certificate in a file, or in a directory and its folders.
+
+    All copies of a CA share one row. Raises CommandFailed if there is no such file.
+    """
     if path.is_file():
         files = {path}
     else:

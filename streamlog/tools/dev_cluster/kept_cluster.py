@@ -1,7 +1,7 @@
-"""The cluster that a directory of `streamlog dev` keeps from earlier starts.
+"""Examines the cluster that an earlier `streamlog dev` left in a directory.
 
-It is read before any node is started: nodes without a majority, or on files of another node, would
-only wait, or end with a line in a log.
+This happens before any node starts. Nodes without a majority would only wait, and nodes on another
+node's files would exit with just a line in their log.
 """
 
 from __future__ import annotations
@@ -20,11 +20,10 @@ OTHERWISE: Final = "for a new cluster take another directory"
 
 
 def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None:
-    """How many nodes go on with the cluster that is there: as many as were asked for, else all of its
-    own. Without a cluster: what was asked for.
+    """Return `asked`, or else the size of the directory's cluster, or None if there is none.
 
-    Raises CommandFailed when a cluster runs there, when so many nodes can not go on with it, or when
-    the directory is something else.
+    Raises CommandFailed if the cluster is running, if `asked` nodes are not a majority of its
+    controllers, or if the directory holds something else.
     """
     if directory.exists() and not directory.is_dir():
         raise CommandFailed(f"{directory} is a file, not a directory", EXIT_USAGE)
@@ -60,7 +59,10 @@ def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None
 
 
 def starts_secure(directory: Path, *, asked: bool) -> bool:
-    """A kept cluster stays closed, or open. Raises CommandFailed when an open one shall be closed."""
+    """Return whether to start a secured cluster. An existing cluster stays secured or unsecured.
+
+    Raises CommandFailed if the user asked to secure an existing unsecured cluster.
+    """
     if not any(directory.glob(f"node-*/{IDENTITY}")):
         return asked
     closed = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
@@ -72,7 +74,7 @@ def starts_secure(directory: Path, *, asked: bool) -> bool:
 
 
 def refuse_several(directory: Path) -> None:
-    """Raises CommandFailed when a single node shall start where `streamlog dev` keeps several."""
+    """Raise CommandFailed if a single node is about to start in a directory of `streamlog dev`."""
     if any(directory.glob(f"node-*/{IDENTITY}")) and not (directory / IDENTITY).exists():
         raise CommandFailed(
             f"{directory} holds the nodes of a cluster: streamlog dev --data-dir"
@@ -113,8 +115,11 @@ def _refuse_running(directory: Path, node: int) -> None:
 
 
 async def _controllers(directory: Path, nodes: list[int]) -> list[int]:
-    """Those that formed the cluster, as the first node says that can be read; what is damaged, its
-    node will say."""
+    """Return the cluster's initial controllers, according to the first node whose state is
+    readable.
+
+    A node with damaged files reports that itself when it starts.
+    """
     from replication.errors import StorageFailed
     from streamlog.cluster.local_state import LocalStateFile
     from streamlog.tools.log_inspection.overlay_disk import OverlayDisk

@@ -1,9 +1,12 @@
-"""How far the import of a partition is, and which source offsets became which here.
+"""Stores how far the import of each partition has come, and how source offsets map to destination
+offsets.
 
-Checkpoints are JSON records in the partition of the same number of the topic `NAME.kafka-import`.
-A checkpoint's timestamp is its position plus one, so that the time index finds the checkpoint of a
-source offset. A record without a value is a fence: an importer begins with one, and writes all else
-by conditional appends, so that its predecessor writes no further checkpoint.
+Checkpoints are JSON records in the topic `NAME.kafka-import`, in the partition with the same
+number. A checkpoint's timestamp is its position plus one, so the time index finds the checkpoint of
+a source offset.
+
+A record without a value is a fence. An importer writes a fence first, and everything else with
+conditional appends. Its predecessor therefore cannot write another checkpoint.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ Runs = tuple[tuple[int, int], ...]
 
 
 def runs_of(offsets: Iterable[int]) -> Runs:
-    """Of ascending offsets."""
+    """Return ascending offsets as half-open ranges."""
     runs: list[tuple[int, int]] = []
     for offset in offsets:
         runs.append((runs.pop()[0] if runs and runs[-1][1] == offset else offset, offset + 1))
@@ -43,13 +46,13 @@ def runs_of(offsets: Iterable[int]) -> Runs:
 
 
 def count_from(runs: Runs, offset: int) -> int:
-    """How many are at or after an offset."""
+    """Return how many of the offsets in `runs` are at or after `offset`."""
     return sum(end - max(start, offset) for start, end in runs if end > offset)
 
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """A batch that is about to be appended."""
+    """An intent names a batch that is about to be appended, by its source offsets and its SHA-256."""
 
     runs: Runs
     digest: str
@@ -57,25 +60,25 @@ class Intent:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """Of one partition."""
+    """A checkpoint holds the state of the import of one partition."""
 
     source_identity: str
     topic_id: int
-    """Of the copy."""
+    """The id of the destination topic."""
     position: int
-    """All before this source offset is copied."""
+    """The source offset before which everything is copied."""
     end: int = 0
-    """The offset here at which the next append expects the last record to end."""
+    """The end offset that the next append expects at the destination."""
     intents: tuple[Intent, ...] = ()
-    """One of them may follow `end`, now or later."""
+    """The batches that may have been sent. One of them may be stored at `end`, now or later."""
     last_runs: Runs = ()
-    """Of the batch that was copied last."""
+    """The source offsets of the batch that was copied last."""
     last_end: int = 0
-    """The offset here after that batch."""
+    """The destination offset after that batch."""
     maps_from: int = 0
-    """The source offset after the batch before it."""
+    """The source offset after the preceding batch. This checkpoint maps offsets from there on."""
     foreign_from: int | None = None
-    """The offset here from which on there are records of others."""
+    """The first destination offset that another producer wrote."""
     version: Literal[1] = 1
 
     def to_json(self) -> bytes:
@@ -119,14 +122,14 @@ def _runs(pairs: Any) -> Runs:
 
 
 def checkpoint_topic(topic: str) -> str:
-    """Its name begins like the topic's, for ACLs by prefix."""
+    """Return the name of a topic's checkpoint topic. It begins alike, so prefix ACLs cover both."""
     if len(topic) > 228:
         topic = f"{topic[:228]}{crc32(topic.encode()):08x}"
     return topic + SUFFIX
 
 
 class Destination:
-    """The cluster that is imported into."""
+    """The destination is the cluster that receives the import. Variables call it `here`."""
 
     def __init__(self, client: Client, delivery_timeout_ms: float) -> None:
         self.client = client
@@ -134,13 +137,13 @@ class Destination:
         self.producer = client.producer(linger_ms=0, delivery_timeout_ms=delivery_timeout_ms)
 
     async def offset(self, pair: TopicPartition, position: str | int) -> int:
-        """As `Admin.list_offsets`."""
+        """Look up one offset, as `Admin.list_offsets` does."""
         return (await self.admin.list_offsets([pair], position))[pair].offset
 
     async def read(
         self, pair: TopicPartition, start: int, end: int
     ) -> AsyncGenerator[ConsumerRecord, None]:
-        """What is still there of these offsets."""
+        """Yield the records from `start` up to `end` that retention has not deleted."""
         async with self.client.consumer(
             below_start="earliest", prefetch_bytes=READ_AHEAD_BYTES, response_bytes=READ_AHEAD_BYTES
         ) as consumer:
@@ -150,7 +153,9 @@ class Destination:
 
 
 class CheckpointLog:
-    """Of one partition. Its methods raise CommandFailed, ClientError."""
+    """Reads and writes the checkpoints of one partition. Methods raise CommandFailed and
+    ClientError.
+    """
 
     def __init__(self, here: Destination, pair: TopicPartition) -> None:
         self._here, self._topic = here, pair.topic
@@ -158,7 +163,7 @@ class CheckpointLog:
         self._end = self._checked = 0
 
     async def last(self) -> Checkpoint | None:
-        """The newest one."""
+        """Return the newest checkpoint, or None."""
         end = await self._here.offset(self._pair, "latest")
         while end > 0:
             start = max(0, end - 16)
@@ -169,18 +174,18 @@ class CheckpointLog:
         return None
 
     async def reaching(self, position: int) -> Checkpoint | None:
-        """The oldest one that is at or beyond a source offset."""
+        """Return the oldest checkpoint that is at or beyond a source offset."""
         at = await self._here.offset(self._pair, position + 1)
         found = [each async for each in self._here.read(self._pair, at, at + 1)]
         return self._parsed(found[0]) if found else None
 
     async def fence(self) -> None:
-        """Become the only writer."""
+        """Append a fence, which makes this importer the only writer."""
         place = await self._here.producer.append_batch(*self._pair, [(None, None, 0)])
         self._end = place.offset + 1
 
     async def check_fence(self) -> None:
-        """That no other importer has begun since."""
+        """Raise CommandFailed if another importer has started since this one."""
         start, end = max(self._end, self._checked), await self._here.offset(self._pair, "latest")
         async with aclosing(self._here.read(self._pair, start, end)) as records:
             if start < end and await anext(records, None) is not None:
@@ -188,7 +193,7 @@ class CheckpointLog:
         self._checked = end
 
     async def write(self, checkpoint: Checkpoint) -> None:
-        """Unless another importer has begun."""
+        """Append a checkpoint. Raises CommandFailed if another importer has started."""
         record = (None, checkpoint.to_json(), checkpoint.position + 1)
         try:
             place = await self._here.producer.append_batch(

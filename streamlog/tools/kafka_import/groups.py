@@ -1,7 +1,8 @@
-"""Keeps a group's committed offsets here in step with those at the source, until it switches.
+"""Keeps a consumer group's committed offsets in step with the source, until its consumers switch
+over.
 
-The metadata of each commit says what was mapped to what. So a commit that does not say so is the
-group's own.
+The metadata of each imported commit names both the source offset and the destination offset. A
+commit without that metadata was made by the consumer group itself.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from streamlog.tools.kafka_import.checkpoints import Destination
 from streamlog.tools.kafka_import.partition_copy import PartitionCopy
 
 RENEW_MS: Final = 3_600_000
-"""A commit is repeated after so long, so that it does not expire before the switch."""
+"""The age at which a commit is repeated, so that it does not expire before the switch."""
 COMMIT_OFFSETS_MAX: Final = 2_000
-"""Their metadata must fit into one request."""
+"""The most offsets per commit. Their metadata must fit into one request."""
 
 
 class GroupState(StrEnum):
-    """Of a group of the source."""
+    """The state of the import of one consumer group. Each value is the text that the user reads."""
 
     MAPPED = "mapped"
     AHEAD = "ahead of the copy"
@@ -39,7 +40,11 @@ _BY_REASON: Final = {
 
 
 def _mark(offset: int, source_offset: int | str = "") -> str:
-    """It names the offset here, too: some consumers commit the metadata that they found."""
+    """Return the metadata of an imported commit.
+
+    It also names the destination offset, because some consumers commit the metadata that they
+    found.
+    """
     return f"{offset} imported from Kafka's {source_offset}"
 
 
@@ -49,7 +54,9 @@ async def map_group(
     committed: Mapping[TopicPartition, int],
     copies: Mapping[TopicPartition, PartitionCopy],
 ) -> GroupState:
-    """Commit here what the group has `committed` at the source. Raises ClientError."""
+    """Map the offsets that a consumer group committed at the source, and commit them. Raises
+    ClientError.
+    """
     wanted = {pair: min(offset, copies[pair].position) for pair, offset in committed.items()}
     try:
         known = await _imported(here, group, copies)
@@ -64,7 +71,7 @@ async def map_group(
                 offset = max(start.offset, await copies[pair].mapped(wanted[pair]))
                 commits[pair] = OffsetAndMetadata(offset, _mark(offset, wanted[pair]))
             async with here.client.consumer(group=group, auto_commit_ms=None) as consumer:
-                if await _imported(here, group, copies) is None:  # mapping took its time
+                if await _imported(here, group, copies) is None:  # Mapping can take long.
                     return GroupState.SWITCHED
                 await consumer.commit(commits)
     except ClientError as error:
@@ -77,7 +84,9 @@ async def map_group(
 async def _imported(
     here: Destination, group: str, pairs: Mapping[TopicPartition, object]
 ) -> dict[TopicPartition, CommittedOffset] | None:
-    """The group's offsets here; None when it has committed in one of these partitions itself."""
+    """Return the consumer group's offsets at the destination, or None if it committed in `pairs`
+    itself.
+    """
     try:
         known = await here.admin.group_offsets(group)
     except GroupUnknown:

@@ -1,4 +1,4 @@
-"""One run of an import: it copies, maps groups, follows the source, and finishes."""
+"""Runs an import: copies records, maps consumer groups, follows the source, and finishes."""
 
 from __future__ import annotations
 
@@ -20,11 +20,13 @@ from streamlog.tools.kafka_import.source import Fetched, Offsets, Source
 from streamlog.tools.kafka_import.topics import TopicPlan, pairs_of, provide_topics, start_over
 
 LOOK_S: Final = 2.0
-"""Between looks at the source's ends and partitions, and at its groups."""
+"""The interval at which the source's end offsets, partitions and consumer groups are read."""
 
 
 class Importer:
-    """Its methods raise CommandFailed, ClientError."""
+    """An importer copies the planned topics for one run. Methods raise CommandFailed and
+    ClientError.
+    """
 
     def __init__(
         self,
@@ -34,7 +36,7 @@ class Importer:
         groups: Collection[str],
         tolerance: Tolerance,
     ) -> None:
-        """`groups`: only these; empty: all."""
+        """Import the offsets of the consumer groups in `groups`, or of all if it is empty."""
         self._source, self._here, self._chosen_groups = source, here, groups
         self._plans = {plan.name: plan for plan in plans}
         self._tolerance, self._note = tolerance, tolerance.note
@@ -45,18 +47,19 @@ class Importer:
 
     @property
     def lag(self) -> int:
-        """Source offsets that are not copied, as of the last look."""
+        """The number of source offsets that are not copied yet, as of the last refresh."""
         return sum(max(0, end - self.copies[pair].position) for pair, end in self._ends.items())
 
     def trouble(self) -> str | None:
-        """Why the lag is out of date, unless it is the source."""
+        """Return a message if `lag` is out of date, which blames the destination."""
         stalled = time.monotonic() - self._looked_s > 5 * LOOK_S
         return "this cluster is slow or down ('streamlog cluster status')" if stalled else None
 
     async def catch_up(self) -> None:
-        """Copy what the source has now, and map the groups."""
+        """Copy the records that the source has now, and map the consumer groups."""
         await self._look()
-        await self._map_groups()  # one that switches too early finds offsets, and skips nothing
+        # A consumer group that switches over too early then finds offsets, and skips nothing.
+        await self._map_groups()
         ends = self._ends
         while any(self.copies[pair].position < end for pair, end in ends.items()):
             await self._copy_some()
@@ -64,7 +67,7 @@ class Importer:
         await self._map_groups()
 
     async def follow(self) -> None:
-        """Until it is cancelled."""
+        """Keep copying records and mapping consumer groups until the task is cancelled."""
 
         async def records() -> None:
             while True:
@@ -82,7 +85,9 @@ class Importer:
         await for_each([records, groups], lambda loop: loop())
 
     async def finish(self) -> None:
-        """Catch up, see that the source is at rest, and give the topics their settings."""
+        """Catch up, check that the source is no longer used, and give the topics their final
+        settings.
+        """
         await self._look()
         ends = await self._source.ends(self.copies, stable=False)
         await self.catch_up()
@@ -113,7 +118,7 @@ class Importer:
         await self._release()
 
     async def source_groups(self) -> dict[str, Offsets]:
-        """The groups that have committed in the topics, with these offsets."""
+        """Return each consumer group's committed offsets in the imported topics, if it has any."""
         names = self._chosen_groups or await self._source.groups()
         return {
             group: ours
@@ -163,7 +168,12 @@ class Importer:
         )
 
     async def _partition_count(self, topic: str) -> int:
-        """Asked between reading and writing: librdkafka reads on in a new topic of the name."""
+        """Return the number of partitions at the source, and check that the topic was not
+        recreated.
+
+        This runs between reading and writing, because librdkafka keeps reading from a new topic
+        that has the same name.
+        """
         now = await self._source.topic(topic)
         if now.identity != self._plans[topic].origin.identity:
             raise start_over(topic, f"{topic} is made anew at the source")
@@ -176,7 +186,7 @@ class Importer:
         self._looked_s = time.monotonic()
 
     async def _look_at(self, topic: str) -> None:
-        """Take up the partitions that are new to this run."""
+        """Check the topic's fence, and start copying the partitions that are new to this run."""
         plan, pairs = self._plans[topic], pairs_of(topic, await self._partition_count(topic))
         if pairs[0] in self.copies:
             await self.copies[pairs[0]].log.check_fence()
@@ -194,7 +204,10 @@ class Importer:
             self._source.assign({pair: self.copies[pair].position for pair in new})
 
     async def _release(self) -> None:
-        """Segments are cut elsewhere than at the source, so retention may take more here."""
+        """Give the topics their final settings, unless retention would delete unread records.
+
+        Segments end at other offsets than at the source, so the same retention may delete more.
+        """
         admin = self._here.admin
         names = [name for name, state in self.groups.items() if state != GroupState.INVALID_NAME]
         groups = (await for_each(names, admin.describe_group)).values()

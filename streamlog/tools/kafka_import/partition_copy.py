@@ -1,7 +1,8 @@
-"""Copies each record of a partition once, and maps source offsets to offsets here.
+"""Copies each record of a partition once, and maps source offsets to destination offsets.
 
-Invariant: a batch is appended only after a checkpoint names it, and only at that checkpoint's `end`.
-So what follows `end` is nothing, one of the checkpoint's intents, or somebody else's.
+Invariant: a batch is appended only after a checkpoint names it, and only at that checkpoint's
+`end`. So `end` is followed by nothing, by one of the checkpoint's intents, or by another producer's
+records.
 """
 
 from __future__ import annotations
@@ -31,15 +32,17 @@ from streamlog.tools.kafka_import.checkpoints import (
 )
 
 BATCH_BYTES: Final = 512 * 1024
-"""A larger record is a batch of its own."""
+"""The size limit of a batch. A larger record gets a batch of its own."""
 BATCH_RECORDS: Final = 8_192
 INTENTS_MAX: Final = 8
-"""Importers in a row that stored nothing, and whose append may still arrive."""
+"""The most intents per checkpoint. Each comes from an importer whose append may still arrive."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """What the user accepts instead of an error, and how they are told of it."""
+    """A tolerance lists the problems that the user accepts. They are passed to `note` instead of
+    raised.
+    """
 
     note: Callable[[str], None]
     skip_deleted: bool = False
@@ -59,7 +62,10 @@ def _encoded(key: bytes | None, value: bytes | None, timestamp_ms: int, headers:
 
 
 class PartitionCopy:
-    """One task writes; `mapped` may be called meanwhile. Raises CommandFailed, ClientError."""
+    """Copies one partition. Methods raise CommandFailed and ClientError.
+
+    Only one task may write, but others may call `mapped` at the same time.
+    """
 
     def __init__(
         self, here: Destination, pair: TopicPartition, first: Checkpoint, tolerance: Tolerance
@@ -70,7 +76,7 @@ class PartitionCopy:
         self._state = first
         self._stored: Checkpoint | None = None
         self.records = self.size_bytes = 0
-        """Copied by this run."""
+        """The records and bytes that this run has copied."""
 
     @property
     def position(self) -> int:
@@ -78,7 +84,7 @@ class PartitionCopy:
         return self._state.position
 
     async def take_over(self) -> None:
-        """Go on where the last importer is, and stop that one."""
+        """Fence the previous importer, and continue from its last checkpoint."""
         await self.log.fence()
         self._stored = await self.log.last()
         if self._stored and self._stored.source_identity != self._state.source_identity:
@@ -88,7 +94,7 @@ class PartitionCopy:
         await self.checkpoint()
 
     async def checkpoint(self) -> None:
-        """Store how far it is."""
+        """Write a checkpoint if the state has changed."""
         if self._state != self._stored:
             await self.log.write(self._state)
             self._stored = self._state
@@ -103,7 +109,7 @@ class PartitionCopy:
                 stamp_ms = now_ms if stamp_ms == -1 else check_timestamp(stamp_ms)
                 parts = (message.key(), message.value(), stamp_ms, message.headers())
                 encoded = _encoded(*parts)
-            except (ValueError, SystemError) as error:  # the latter: a header's name is not UTF-8
+            except (ValueError, SystemError) as error:  # SystemError: a header name is not UTF-8.
                 await self._append(batch)
                 batch, size_bytes = [], 0
                 self._skip_invalid(message.offset(), error.__cause__ or error)
@@ -116,11 +122,11 @@ class PartitionCopy:
         await self._append(batch)
 
     def advance(self, position: int) -> None:
-        """There is nothing more to copy before this source offset."""
+        """Record that nothing is left to copy before this source offset."""
         self._state = replace(self._state, position=max(self.position, position))
 
     def skip_deleted(self, start: int) -> None:
-        """The source's log begins beyond the position."""
+        """Skip to the source's start offset, which has passed `position`, if the user allows that."""
         gone = f"offsets {self.position} to {start - 1} of {self._name}"
         if not self._tolerance.skip_deleted:
             raise CommandFailed(
@@ -131,8 +137,11 @@ class PartitionCopy:
         self.advance(start)
 
     async def mapped(self, offset: int) -> int:
-        """Where a group goes on here that stands at this source offset: never beyond a record that
-        it has not read. 0 when the offset is older than the checkpoints that are kept."""
+        """Return the destination offset for a consumer group that is at this source offset.
+
+        The result never skips a record that the consumer group has not read. It is 0 if the offset
+        is older than all remaining checkpoints.
+        """
         state = self._state
         found = state if offset >= state.maps_from else await self.log.reaching(offset)
         if found is None or offset < found.maps_from:
@@ -174,7 +183,7 @@ class PartitionCopy:
                 self.size_bytes += len(content)
 
     async def _find_intent(self) -> bool:
-        """Whether one was stored; it counts as copied then."""
+        """Return whether the batch of an intent was stored, and count it as copied if so."""
         intents = {each.digest: each for each in self._state.intents}
         if not intents:
             return False
@@ -187,7 +196,7 @@ class PartitionCopy:
                 digest.update(
                     _encoded(record.key, record.value, record.timestamp_ms, record.headers)
                 )
-                # One intent may be the beginning of another: the longest counts.
+                # One intent may be the beginning of another, so the longest match counts.
                 if intent := intents.get(digest.hexdigest()):
                     found = intent, record.offset + 1
         if found:

@@ -1,6 +1,8 @@
-"""TLS and SASL settings for librdkafka, from a properties file of kcat or of Kafka's Java tools.
+"""Reads TLS and SASL settings for librdkafka from a properties file of kcat or of Kafka's Java
+tools.
 
-Nothing else is taken from it: an application's `group.id` or `isolation.level` would do harm.
+Other properties are ignored, because an application's `group.id` or `isolation.level` would do
+harm.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ _JKS_MAGIC: Final = b"\xfe\xed\xfe\xed"
 
 
 def security_settings(path: Path) -> dict[str, str]:
-    """Raises ValueError, which shows no secret."""
+    """Return the file's settings for librdkafka. Raises ValueError, whose message shows no secret."""
     # Java writes properties in ISO 8859-1.
     given = _parsed(read_as(partial(decode_text, fallback="latin-1"), OPTION, path))
     _refuse_quotes(path, given)
@@ -81,7 +83,7 @@ def _refuse_quotes(path: Path, given: dict[str, str]) -> None:
 
 def _parsed(text: str) -> dict[str, str]:
     text = re.sub(r"(?m)^[^\S\n]*[#!].*", "", text)
-    text = re.sub(r"(\\\\)|\\[ \t]*\n(?=[ \t])[ \t]*|\\\n", r"\1", text)  # lines that go on
+    text = re.sub(r"(\\\\)|\\[ \t]*\n(?=[ \t])[ \t]*|\\\n", r"\1", text)  # Join continued lines.
     pairs = re.findall(r"(?m)^[^\S\n]*([\w.]+)[^\S\n]*[=:]?(.*)", text)
     return {key: _unescaped(value.strip()) for key, value in pairs}
 
@@ -95,7 +97,7 @@ def _unescaped(text: str) -> str:
 
 
 def _pem(text: str) -> str:
-    """Java takes PEM in one line, OpenSSL does not."""
+    """Split PEM text into lines. Java accepts it on one line, but OpenSSL does not."""
     return "\n".join(re.findall(r"-----[A-Z0-9 ]+-----|[\w+/=]{1,64}", text)) + "\n"
 
 

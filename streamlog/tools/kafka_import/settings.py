@@ -1,4 +1,4 @@
-"""The settings of an imported topic: while it is copied, and afterwards."""
+"""Chooses the settings that an imported topic has during the copy and afterwards."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from streamlog.model.settings.kafka_topic import KEYS, from_kafka, is_ignored
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, YEAR_MS, TopicConfig
 
 _KEEP_ALL: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
-"""Not "unlimited", so that a later run tells them from what a user has set."""
+"""Retention during the copy. Unlike "unlimited", a later run can tell these values from a user's.
+"""
 _TAKE_ALL: Final = {
     "max.batch.bytes": str(BATCH_BYTES_MAX),
     "message.timestamp.type": "create",
@@ -20,17 +21,17 @@ _TAKE_ALL: Final = {
 }
 _HELD: Final = _KEEP_ALL | _TAKE_ALL
 _TUNING: Final = ("segment.", "compression.")
-"""Where the source has Kafka's defaults, ours apply."""
+"""The prefixes of settings that get streamlog's default if the source has Kafka's default."""
 
 
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """Settings by our keys."""
+    """The settings of an imported topic, by streamlog's names, during the copy and afterwards."""
 
     meanwhile: dict[str, str]
     final: dict[str, str]
     notes: list[str]
-    """Of what differs from the source."""
+    """Remarks on how the settings differ from the source's."""
 
 
 def carried(
@@ -40,15 +41,17 @@ def carried(
     own: Mapping[str, str],
     replication_factor: int,
 ) -> Carried:
-    """Args:
-    values: in force at the source, by Kafka's names.
-    changed: those of them that are not Kafka's defaults.
-    given: on the command line; they go before all others.
-    own: what the topic has set here; they go before the source's.
-    replication_factor: here.
+    """Translate the settings of a source topic.
+
+    Args:
+        values: The settings in effect at the source, by Kafka's names.
+        changed: The names of those that are not Kafka's defaults.
+        given: The settings from the command line, which override all others.
+        own: The settings that the destination topic has set, which override the source's.
+        replication_factor: The replication factor at the destination.
     """
     final = {key: TopicConfig().value_text(key) for key in _HELD}
-    # What can not be carried of these must not become stricter.
+    # If the source's value cannot be translated, these two must not become stricter.
     final |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
     refused = []
     for name, text in sorted(values.items()):

@@ -1,4 +1,6 @@
-"""The Kafka cluster that is imported, through librdkafka. It joins no group and commits nothing."""
+"""Reads the source Kafka cluster through librdkafka. It joins no consumer group and commits
+nothing.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +22,12 @@ from streamlog.model.kafka_ids import native_cluster_id
 from streamlog.model.text import nearest
 from streamlog.tools.kafka_import.properties import OPTION
 
-kafka_admin: Any = admin  # its annotations lack half of its public names
+kafka_admin: Any = admin  # Its type annotations lack half of its public names.
 
 TIMEOUT_S: Final = 15
 REFRESH_S: Final = 3
 PAUSE_S: Final = 0.2
-"""Of a poll, and before a call is repeated."""
+"""The duration of a poll, and the pause before a call is repeated."""
 POLL_BYTES_MAX: Final = 16 * 1024 * 1024
 _PASSING: Final = frozenset(
     {
@@ -36,7 +38,7 @@ _PASSING: Final = frozenset(
     }
 )
 _CONSUMER: Final = {
-    "group.id": "streamlog-import",  # librdkafka wants one
+    "group.id": "streamlog-import",  # librdkafka requires one.
     "enable.auto.commit": False,
     "isolation.level": "read_committed",
     "auto.offset.reset": "error",
@@ -52,23 +54,28 @@ class SourceTopic(NamedTuple):
     """A topic of the source."""
 
     identity: str
-    """Another one when it is made anew; before Kafka 2.8 that of the cluster alone."""
+    """An id that changes when the topic is recreated. Before Kafka 2.8 it identifies only the
+    cluster.
+    """
     partitions: int
 
 
 @dataclass(slots=True)
 class Fetched:
-    """What a poll brought of one partition."""
+    """The result of a poll for one partition."""
 
     messages: list[Any] = field(default_factory=list)
     end: int = 0
-    """All before this offset was delivered; 0: the poll did not reach the end."""
+    """The offset before which everything was delivered, or 0 if the poll did not reach the end."""
     out_of_range: bool = False
-    """Nothing more comes until the partition is assigned again."""
+    """If True, nothing more arrives until the partition is assigned again."""
 
 
 class Source:
-    """Its methods raise CommandFailed. Once connected, they wait for a cluster that is down."""
+    """The source is the Kafka cluster that is imported. Methods raise CommandFailed.
+
+    After `connect` has succeeded, they wait for a cluster that is down.
+    """
 
     def __init__(self, addresses: str, security: Mapping[str, str]) -> None:
         self.addresses = addresses
@@ -90,18 +97,18 @@ class Source:
         self._thread = ThreadPoolExecutor(1)
 
     def close(self) -> None:
-        """After the poll that may be under way."""
+        """Wait for a running poll, and close the consumer."""
         self._thread.shutdown()
         self._consumer.close()
 
     def trouble(self) -> str | None:
-        """What it has been waiting for."""
+        """Return a message about the oldest call that has waited for more than a second, or None."""
         if self._calls and time.monotonic() - self._calls[0][0] > 1:
             return f"Kafka at {self.addresses} does not tell {self._calls[0][1]}"
         return None
 
     async def connect(self) -> None:
-        """A refused login or certificate is told at once."""
+        """Connect and read the cluster's id. A refused login or certificate is reported at once."""
         asked = self._admin.describe_cluster(request_timeout=TIMEOUT_S)
         while not asked.done():
             self._admin.poll(0)
@@ -117,7 +124,7 @@ class Source:
         self.cluster_id = asked.result().cluster_id
 
     async def topic(self, name: str) -> SourceTopic:
-        """As it is now."""
+        """Return the topic's current identity and number of partitions."""
         asked = kafka.TopicCollection([name])
         (told,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, asked)
         # Older streamlog nodes showed their id in hexadecimal, and checkpoints hold that form.
@@ -126,7 +133,7 @@ class Source:
         return SourceTopic(f"{cluster_id}/{told.topic_id}", len(told.partitions))
 
     async def check_names(self, names: Collection[str]) -> None:
-        """That these topics are there."""
+        """Raise CommandFailed unless all these topics exist."""
         (told,) = await self._ask(
             "its topics",
             lambda request_timeout: self._thread.submit(
@@ -142,18 +149,20 @@ class Source:
                 )
 
     async def settings(self, name: str) -> tuple[dict[str, str], set[str]]:
-        """All that are in force for a topic, and the names of those that somebody has set."""
+        """Return all settings in effect for a topic, and the names of those that are not defaults."""
         asked = [kafka_admin.ConfigResource("topic", name)]
         (told,) = await self._ask(f"the settings of {name!r}", self._admin.describe_configs, asked)
         values = {key: entry.value for key, entry in told.items() if entry.value is not None}
         return values, {key for key in values if not told[key].is_default}
 
     async def starts(self, pairs: Collection[TopicPartition]) -> Offsets:
-        """Where the logs begin."""
+        """Return the start offsets of the partitions."""
         return await self._offsets(pairs, kafka_admin.OffsetSpec.earliest(), stable=False)
 
     async def ends(self, pairs: Collection[TopicPartition], *, stable: bool = True) -> Offsets:
-        """`stable`: where the first open transaction begins, if there is one."""
+        """Return the end offsets. With `stable`, a partition ends where its first open transaction
+        begins.
+        """
         return await self._offsets(pairs, kafka_admin.OffsetSpec.latest(), stable=stable)
 
     async def _offsets(
@@ -165,32 +174,36 @@ class Source:
         return {pair: each.offset for pair, each in zip(pairs, told, strict=True)}
 
     async def groups(self) -> list[str]:
-        """Those that the user may see."""
+        """Return the consumer groups that the user may see."""
         (told,) = await self._ask("its groups", self._admin.list_consumer_groups)
         return sorted({group.group_id for group in told.valid})
 
     async def committed(self, group: str) -> Offsets:
-        """In all topics."""
+        """Return a consumer group's committed offsets in all topics."""
         asked = [kafka.ConsumerGroupTopicPartitions(group)]
         call = self._admin.list_consumer_group_offsets
         (told,) = await self._ask(f"the offsets of group {group!r}", call, asked)
         return {_pair(each): each.offset for each in told.topic_partitions if each.offset >= 0}
 
     async def reads(self, group: str, topics: Collection[str]) -> bool:
-        """Members of the group read one of the topics, or may after the rebalance they are in."""
+        """Return whether a consumer group reads one of the topics, or may do so after its current
+        rebalance.
+        """
         (told,) = await self._ask(f"group {group!r}", self._admin.describe_consumer_groups, [group])
         read = {at.topic for each in told.members for at in each.assignment.topic_partitions}
         return not read.isdisjoint(topics) if read else bool(told.members)
 
     def assign(self, offsets: Offsets, *, again: bool = False) -> None:
-        """Read these partitions, too."""
+        """Also read these partitions. With `again`, they are assigned already and start anew at the
+        offsets.
+        """
         wanted = [kafka.TopicPartition(*pair, offset) for pair, offset in offsets.items()]
         if again:
             self._consumer.incremental_unassign(wanted)
         self._consumer.incremental_assign(wanted)
 
     async def poll(self) -> dict[TopicPartition, Fetched]:
-        """What comes within a moment."""
+        """Return what arrives within PAUSE_S."""
         return await asyncio.wrap_future(self._thread.submit(self._poll))
 
     def _poll(self) -> dict[TopicPartition, Fetched]:
@@ -215,16 +228,18 @@ class Source:
     async def _ask(
         self, what: str, call: Callable[..., Any], *arguments: Any, **options: Any
     ) -> list[Any]:
-        """The results of an administrator's call, which gives one future or a dict of them."""
+        """Make an admin call, retry it on temporary errors, and return the result of each of its
+        futures.
+        """
         self._calls.append(entry := (time.monotonic(), what))
         try:
             while True:
-                self._admin.poll(0)  # else its errors pile up
+                self._admin.poll(0)  # Otherwise its errors pile up.
                 asked = call(*arguments, request_timeout=TIMEOUT_S, **options)
                 futures = [asked] if isinstance(asked, Future) else asked.values()
                 try:
                     results = await asyncio.gather(*map(asyncio.wrap_future, futures))
-                    # A list of groups comes also when some brokers did not answer.
+                    # A list of consumer groups is returned even if some brokers did not answer.
                     for partial in getattr(results[0], "errors", None) or ():
                         raise KafkaException(partial)
                     return results
@@ -232,7 +247,7 @@ class Source:
                     if error.args[0].name() not in _PASSING:
                         raise self._failure(what, error.args[0]) from None
                 await asyncio.sleep(PAUSE_S)
-                # Else librdkafka keeps a dead controller or leader until its next refresh, in minutes.
+                # Otherwise librdkafka keeps a dead controller or leader until minutes later.
                 with suppress(KafkaException):
                     refresh = self._thread.submit(self._admin.list_topics, timeout=REFRESH_S)
                     await asyncio.wrap_future(refresh)

@@ -1,4 +1,4 @@
-"""What the import of a topic is going to do, and the two topics that it needs here."""
+"""Plans the import of a topic, and creates the destination topic and its checkpoint topic."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from streamlog.tools.kafka_import.source import PAUSE_S, Source, SourceTopic
 
 @dataclass(frozen=True, slots=True)
 class TopicPlan:
-    """Of one topic."""
+    """A plan describes how one topic is going to be imported."""
 
     name: str
     origin: SourceTopic
@@ -27,16 +27,16 @@ class TopicPlan:
     replication_factor: int
     resumes: bool
     lag: int
-    """Source offsets that are left."""
+    """The number of source offsets that are left to copy."""
 
 
 def pairs_of(topic: str, partitions: int) -> list[TopicPartition]:
-    """All of a topic."""
+    """Return all partitions of a topic."""
     return [TopicPartition(topic, number) for number in range(partitions)]
 
 
 def start_over(topic: str, why: str) -> CommandFailed:
-    """For an import that can not go on."""
+    """Return the error for an import that cannot continue, with the command that resets it."""
     both = f"{topic} {checkpoint_topic(topic)}"
     return CommandFailed(f"{why}; to import it anew: streamlog topic delete {both}")
 
@@ -44,7 +44,9 @@ def start_over(topic: str, why: str) -> CommandFailed:
 async def plan_topic(
     source: Source, here: Destination, name: str, given: Mapping[str, str], replication_factor: int
 ) -> TopicPlan:
-    """Check all that can be known before anything is changed. Raises CommandFailed, ClientError."""
+    """Check everything that can be known before a change is made. Raises CommandFailed and
+    ClientError.
+    """
     origin = await source.topic(name)
     copy, log = await _described(here, name), await _described(here, checkpoint_topic(name))
     logged = pairs_of(name, len(log.partitions) if log else 0)
@@ -80,7 +82,7 @@ async def plan_topic(
 
 
 async def provide_topics(here: Destination, plan: TopicPlan, partitions: int) -> int:
-    """Have the copy and its checkpoints' topic with so many partitions; returns the copy's id."""
+    """Create or update the destination topic and its checkpoint topic. Return the former's id."""
     wanted = {plan.name: plan.settings.meanwhile, checkpoint_topic(plan.name): checkpoints.SETTINGS}
     for name, settings in wanted.items():
         if topic := await _described(here, name):

@@ -1,15 +1,15 @@
-"""`streamlog log`: a node's files, read without the node.
+"""Checks the files of a stopped node, for `streamlog log`.
 
-| module | what |
+| module | what it does |
 |---|---|
-| `verification` | what to check below the paths that were given |
-| `data_directory` | all of one node's directory, and what the node would find at its next start |
-| `node_files` | who the node is, and its checkpoints |
-| `journal_files` | the journal |
-| `log_files` | one log: segments, indexes, states |
-| `segment_batches` | the batches of a segment file, checked |
-| `overlay_disk` | a directory whose changes stay in memory |
-| `finding` | a file and the verdict on it |
+| `verification` | Chooses the checks for each given path. |
+| `data_directory` | Checks a node's whole directory, and simulates its next start. |
+| `node_files` | Checks the node's identity, local state and checkpoints. |
+| `journal_files` | Checks the journal. |
+| `log_files` | Checks the segments, indexes and state files of one log. |
+| `segment_batches` | Reads and validates the batches of a segment file. |
+| `overlay_disk` | Presents a directory whose changes stay in memory. |
+| `finding` | Defines the verdicts and the advice. |
 
-Invariant: nothing here writes to what it reads.
+Invariant: nothing here writes to the files that it reads.
 """

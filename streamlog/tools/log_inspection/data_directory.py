@@ -1,11 +1,10 @@
-"""All of one node's data directory, while the node is stopped.
+"""Checks the whole data directory of a stopped node.
 
-Each file is looked at by itself; then the node's own recovery runs in memory, and what it says of the
-logs decides what their files must hold. Nothing judges a directory as surely as the code that must
-live with it: which checkpoint counts, what the journal proves, up to where files are believed, and
-which replicas are lost.
+Each file is first checked by itself. Then the node's own recovery runs in memory, and its result
+decides what the files of each log must hold. Only that code knows for certain which checkpoint
+counts, what the journal proves, how far files are trusted, and which replicas are lost.
 
-Invariant: the directory's lock is held meanwhile, so that no node starts on it.
+Invariant: the directory's lock is held during the check, so no node starts on it.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ _KNOWN: Final = frozenset({*FILES, *DIRECTORIES, identity.RUNNING_PATH, LOCK_FIL
 
 
 def is_data_directory(path: Path) -> bool:
-    """Whether it looks like a node's, even if some of it is gone."""
+    """Return whether a path looks like a node's data directory, even if parts are missing."""
     return any((path / name).is_file() for name in FILES) or any(
         (path / name).is_dir() for name in DIRECTORIES
     )
@@ -91,18 +90,20 @@ def held(root: Path) -> Iterator[None]:
 
 
 class DataDirectory:
-    """The check of one node's directory."""
+    """Checks the data directory of one node."""
 
     def __init__(
         self, root: Path, on_read: Callable[[int], None], on_progress: Callable[[str], None]
     ) -> None:
-        """`on_progress` hears what is looked at now."""
+        """Call `on_read` with each number of bytes read, and `on_progress` with the name of each
+        step.
+        """
         self._root, self._on_read, self._on_progress = root, on_read, on_progress
         self._disk = OverlayDisk(root, on_read)
         self._findings = Findings()
 
     async def check(self) -> Findings:
-        """All that was found. Raises CommandFailed when files may not be read."""
+        """Return all findings. Raises CommandFailed if the user may not read the files."""
         findings = self._findings
         self._on_progress("the node's files")
         node = await check_node_identity(self._disk, findings)
@@ -123,7 +124,7 @@ class DataDirectory:
         return findings
 
     async def _recover(self, node: NodeIdentity) -> tuple[Recovered | None, str]:
-        """What the node finds at its next start, or why it does not start."""
+        """Return what the node will recover at its next start, or the reason why it will not start."""
         disk = OverlayDisk(self._root, self._on_read)
         resources = SegmentResources.create(disk, RealClock())
         codec = BatchEntryCodec()
@@ -140,7 +141,7 @@ class DataDirectory:
         return recovered, ""
 
     async def _check_root(self) -> bool:
-        """Whether the last stop was not clean."""
+        """Check the names in the directory, and return whether the last stop was unclean."""
         names = await self._disk.list_directory("")
         for name in names:
             if name == identity.RUNNING_PATH:
@@ -216,7 +217,7 @@ class DataDirectory:
         except LogCorrupt as error:
             if start > 0:
                 findings.damaged(path, error.detail, known.advice)
-            else:  # The log is whole, and the state machine begins with that.
+            else:  # The log is complete, so the state machine can be rebuilt from it.
                 findings.note(path, error.detail, Verdict.REBUILT)
         except OSError as error:
             findings.damaged(path, reason_of(error), known.advice)
@@ -243,7 +244,7 @@ class DataDirectory:
 
 
 def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:
-    """What a log's files must hold."""
+    """Return what a log's files must hold, according to recovery."""
     creation, durable, end = replay.creation, replay.durable, replay.trusted
     active: int | None = None
     required = False
@@ -264,7 +265,7 @@ def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:
 
 
 def _advice(replay: GroupReplay) -> str:
-    """Whether another replica has what is gone."""
+    """Return the advice for damage to a log, which depends on whether it has other replicas."""
     replicas = replay.memberships[-1][1].replicas()
     others = [r for r in replicas if r.replica_id != replay.creation.local_replica_id]
     return COPY_ADVICE if others else ONLY_COPY_ADVICE

@@ -1,4 +1,4 @@
-"""What was found about a file, and what an operator does next."""
+"""Defines the findings about files, and the advice that operators get for damage."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NODE_ADVICE: Final = (
     "put the file back as it was; if it is lost, start a node in its place, on an empty data "
     "directory under a node id that was never used, then 'streamlog node replace'"
 )
-"""What the node promised may be in there: nobody else knows it."""
+"""The advice for a file that may hold the node's promises, which no other node knows."""
 COPY_ADVICE: Final = "start the node: it fetches what is missing from the other replicas"
 ONLY_COPY_ADVICE: Final = (
     "put the file back as it was: this is the only replica, no other node has what is gone"
@@ -30,52 +30,51 @@ NEWER_ADVICE: Final = "use the version of the software that wrote it"
 
 
 class Verdict(StrEnum):
-    """In the order of the report: the worst comes last, just above the sum."""
+    """The verdict on a file. The report uses this order, so the worst is just above the summary."""
 
     OK = "ok"
     NORMAL = "normal after a crash"
-    """Left by a process that did not come to its end; the next start clears it away."""
+    """An interrupted process left the file behind, and the next start cleans it up."""
     FOREIGN = "not the node's"
-    """The node leaves it alone."""
+    """The node ignores the file."""
     REBUILT = "rebuilt at next start"
-    """Damaged or missing, and nothing is lost: the node has all that it takes to make it anew."""
+    """The file is damaged or missing, but the node can recreate it without loss."""
     DAMAGED = "damaged"
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of the report."""
+    """A finding is one line of the report."""
 
     file: str
-    """Relative to the data directory, until the report is written."""
+    """The path, which is relative to the data directory until the report is assembled."""
     what: str
     verdict: Verdict = Verdict.OK
     next_step: str | None = None
-    """Invariant: there is one for whatever is damaged."""
+    """The advice. Invariant: every finding of damage has one."""
 
 
 class Findings(list[Finding]):
-    """The report on a data directory, or on files of one."""
+    """The findings about a data directory, or about some of its files."""
 
     def note(self, file: str, what: str, verdict: Verdict = Verdict.OK) -> None:
-        """Add what needs nobody."""
+        """Add a finding that needs no action."""
         self.append(Finding(file, what, verdict))
 
     def damaged(self, file: str, what: str, advice: str) -> None:
-        """Add damage; `what` may begin with the path, which stands beside it."""
+        """Add a finding of damage. If `what` begins with the path, that is removed."""
         self.append(Finding(file, what.removeprefix(f"{file}: "), Verdict.DAMAGED, advice))
 
     def node_damaged(self, file: str, what: str) -> None:
-        """Add damage of what only this node has."""
+        """Add a finding of damage to a file that only this node has."""
         self.damaged(file, what, NEWER_ADVICE if "this version knows" in what else NODE_ADVICE)
 
     def have_damage(self) -> bool:
-        """Whether any is damage."""
         return any(finding.verdict is Verdict.DAMAGED for finding in self)
 
 
 def reason_of(error: Exception) -> str:
-    """What an error says of a file. Raises CommandFailed where that is no matter of the file."""
+    """Return what an error says about a file. Raises CommandFailed if the file is not the cause."""
     match error:
         case OSError(errno=errno.EACCES | errno.EPERM | errno.EMFILE):
             raise CommandFailed(f"{error.filename}: {error.strerror}", EXIT_USAGE) from error

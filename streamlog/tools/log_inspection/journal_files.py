@@ -1,8 +1,8 @@
-"""The files of the journal: their headers, their flushes, and where it ends.
+"""Checks the journal's files: their headers, their flushes, and where the journal ends.
 
-What the journal leads to is worked out by the node's own recovery; this module looks at the files, and
-tells the end that a crash tore from damage. A flush that is not whole is normal at the end of the
-journal, where nothing in it was ever reported durable.
+The node's own recovery replays the journal. This module only reads the files, and distinguishes
+damage from an end that a crash tore. An incomplete flush is normal at the end of the journal,
+because nothing in it was reported durable.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from streamlog.tools.log_inspection.finding import (
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 _LSN_BYTES: Final = slice(16, 24)
-"""Of a frame's header."""
+"""The position of the LSN in a frame's header."""
 
 
 class JournalCheck:
-    """The check of one node's journal."""
+    """Checks the journal of one node."""
 
     def __init__(
         self,
@@ -45,17 +45,20 @@ class JournalCheck:
         recovered: Recovered | None,
         findings: Findings,
     ) -> None:
-        """`checkpoints`: the sound ones, newest first. `journal_id`: None when it is not known;
-        then the files' own word is taken."""
+        """Take the valid `checkpoints`, newest first. If `journal_id` is None, the files' id is
+        trusted.
+        """
         self._disk, self._journal_id = disk, journal_id
         self._checkpoints, self._recovered = checkpoints, recovered
         self._findings = findings
         self._files = JournalFiles(disk)
         self._frames: dict[int, tuple[int, int]] = {}
-        """How many each file holds, and the LSN of the last."""
+        """The number of frames in each file, and the LSN of its last frame."""
 
     async def check(self, *, running: bool) -> None:
-        """Every file, and every one that is missing; `running`: the last stop was not clean."""
+        """Check every file, and report missing ones. `running` means that the last stop was
+        unclean.
+        """
         sequences = await journal_file.list_sequences(self._disk)
         for name in await self._disk.list_directory(journal_file.DIRECTORY):
             if journal_file.sequence_of(name) is None:
@@ -105,7 +108,7 @@ class JournalCheck:
             return None
 
     def _tell_gaps(self, scan: JournalScan) -> None:
-        """Frames that had been durable and can not be read."""
+        """Report frames that were durable and cannot be read."""
         recovered = self._recovered
         gaps = [*scan.gaps, *(recovered.gaps if recovered is not None else ())]
         for gap in {gap.first_lsn: gap for gap in gaps}.values():
@@ -127,7 +130,9 @@ class JournalCheck:
     async def _tell_file(
         self, sequence: int, header: FileHeader | None, first: int, end_sequence: int
     ) -> None:
-        """`first`: the file with which recovery begins; `end_sequence`: that with the last flush."""
+        """Report on one file. Recovery begins with the file `first`, and `end_sequence` has the
+        last flush.
+        """
         path, findings = journal_file.path_of(sequence), self._findings
         wrong = await self._wrong(sequence, header)
         if header is not None and header.version > FORMAT_VERSION:
@@ -145,7 +150,7 @@ class JournalCheck:
             findings.note(path, f"{wrong}; {told}", Verdict.REBUILT)
 
     async def _wrong(self, sequence: int, header: FileHeader | None) -> str:
-        """What is wrong with a file itself; empty: nothing."""
+        """Return what is wrong with a file's header or size, or an empty string."""
         if header is None:
             return "its header is damaged"
         if header.journal_id != self._journal_id:
@@ -160,10 +165,10 @@ class JournalCheck:
     async def _tell_end(
         self, scan: JournalScan, sequence: int, position: int, *, running: bool
     ) -> None:
-        """A flush that begins where the journal ends, and is not whole."""
+        """Report an incomplete flush at the end of the journal, if there is one."""
         head = await self._files.read(sequence, position, FRAME_HEADER_BYTES)
         if int.from_bytes(head[_LSN_BYTES], "little") != scan.next_lsn:
-            return  # zeros, or what an earlier life of the file left
+            return  # These are zeros, or leftovers from before the file was reused.
         path, what = (
             journal_file.path_of(sequence),
             f"the last flush, byte {position}, is not whole",

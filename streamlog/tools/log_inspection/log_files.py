@@ -1,13 +1,12 @@
-"""The files of one log: segments, their indexes, states.
+"""Checks the files of one log: its segments, their indexes, and its state files.
 
-A node trusts its sealed segments by name and size, and finds damage in one when somebody reads it;
-here every byte is read. What a log must hold is known from the checkpoint and the journal
-(`KnownLog`); without them only the files' own word can be taken, and the end of the last one is
-not known.
+A node trusts a sealed segment by its name and size, and finds damage only when the segment is read.
+This module reads every byte. The checkpoint and the journal say what a log must hold (`KnownLog`).
+Without them the files are trusted, and the end of the last one is unknown.
 
-- A segment reaches to the base of the next one, the last one to the end that is known.
-- An index is what the segment's batches lead to, range by range.
-- A state is what the state before it and the batches between lead to.
+- A segment must reach the base offset of the next one, and the last must reach the known end.
+- An index must match the segment's batches, range by range.
+- A state file must equal the previous state with the batches between them applied.
 """
 
 from __future__ import annotations
@@ -64,23 +63,24 @@ _STATE_ADVICE: Final = "move the file away: the node makes it anew from the segm
 
 @dataclass(frozen=True, slots=True)
 class KnownLog:
-    """What the checkpoint and the journal say of a log's files."""
+    """A known log is what the checkpoint and the journal say about a log's files."""
 
     identity: SegmentIdentity
     start: int
-    """Offsets below are not needed."""
+    """The first offset that is needed."""
     end: int
-    """Exclusive; the files must hold all below, and what they hold above is not believed."""
+    """The exclusive end. The files must hold everything below it, and nothing above it is trusted.
+    """
     active_base: int | None
-    """Base of the segment that is not sealed; None: the last one below the end."""
+    """The base offset of the unsealed segment. None means the last segment below `end`."""
     active_required: bool
-    """It must be there, even without a batch."""
+    """Whether that segment must exist even if it has no batch."""
     advice: str
-    """What to do about damage."""
+    """The advice for damage to this log."""
 
 
 class LogFiles:
-    """The check of one log's directory."""
+    """Checks the directory of one log."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class LogFiles:
         known: KnownLog | None,
         on_read: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """`directory` is relative to the root."""
+        """Take a `directory` that is relative to `root`."""
         self._directory, self._known, self._on_read = directory, known, on_read
         self._path = root / directory
         self._disk = OverlayDisk(root, on_read)
@@ -99,14 +99,14 @@ class LogFiles:
         self._findings = Findings()
         self._bases: dict[str, list[int]] = {SEGMENT: [], INDEX: [], TIME_INDEX: [], STATE: []}
         self._active: int | None = None
-        """Base of the segment that is not sealed."""
+        """The base offset of the unsealed segment."""
         self._states: dict[int, bool] = {}
-        """The sound ones by end; False: not what the batches lead to."""
+        """Whether each readable state file, by its end offset, matches the batches."""
         self._fold: LogState | None = None
-        """What the batches led to so far; None where that is not known."""
+        """The state that results from the batches so far, or None if that is unknown."""
 
     async def check(self) -> Findings:
-        """Everything that is there, and everything that is not."""
+        """Return a finding for each file that exists or is missing."""
         for name in await self._disk.list_directory(self._directory):
             parsed = parse_file_name(name)
             if parsed is not None:
@@ -277,7 +277,7 @@ class LogFiles:
         name = file_name(base, INDEX)
         rebuilt.seal(segment.end, segment.position)
         if (saved.offsets[-1], saved.positions[-1]) != (segment.end, segment.size):
-            # The node sees that at once.
+            # The node notices this itself, and rebuilds the index.
             self._note(name, "does not fit its segment", Verdict.REBUILT)
         elif (saved.encode_offsets(), saved.encode_times()) != (
             rebuilt.encode_offsets(),
@@ -300,12 +300,12 @@ class LogFiles:
                 self._states[end] = True
 
     async def _load_state(self, end: int) -> LogState | None:
-        """None when it is damaged, which is told."""
+        """Return the state at `end`, or report its damage and return None."""
         name = file_name(end, STATE)
         return await self._told(name, self._read_state(name, end))
 
     async def _read_state(self, name: str, end: int) -> LogState | None:
-        """Raises DamagedFile, OSError."""
+        """Read a state file. Raises DamagedFile and OSError."""
         path = self._log_path(name)
         content = await read_log_file(self._disk, path, STATE_MAGIC, self._identity)
         if content is None:
@@ -323,7 +323,9 @@ class LogFiles:
             fold.apply(batch.header)
 
     async def _compare(self, end: int) -> None:
-        """Go on from a state that is there, after a look at whether it is the same."""
+        """Compare the saved state at `end` with the computed one, and continue from it if they
+        match.
+        """
         fold = self._fold
         saved = await self._load_state(end) if end in self._states else None
         if saved is None:
@@ -345,7 +347,7 @@ class LogFiles:
         return f"{self._directory}/{name}"
 
     async def _told(self, name: str, reading: Coroutine[Any, Any, Result]) -> Result | None:
-        """What is read of the file; None when it is damaged, which is told."""
+        """Return the result of `reading`, or report the file's damage and return None."""
         try:
             return await reading
         except UnknownVersion as error:
@@ -364,19 +366,21 @@ class LogFiles:
 
 
 class RebuiltIndex(SegmentIndex):
-    """What the batches of a segment lead to, in the ranges of the index that was saved: how long a
-    range may be is a setting of the topic, and may have changed since."""
+    """An index that is computed from a segment's batches, with the same ranges as the saved index.
+
+    The length of a range is a topic setting, which may have changed since the index was saved.
+    """
 
     __slots__ = ("_begins",)
 
     def __init__(self, base: int, head: bytes, saved: SegmentIndex) -> None:
-        """`head` is the segment's SegmentInfo."""
+        """Take the segment's encoded SegmentInfo as `head`."""
         head_crc = google_crc32c.value(head)
         super().__init__(base, SEGMENT_INFO_BYTES, head_crc, SEGMENT_FILE_BYTES_MAX)
         self._begins = frozenset(saved.offsets)
 
     def add(self, batch: Batch) -> None:
-        """The next batch."""
+        """Add the next batch."""
         header = batch.header
         if header.base_offset in self._begins and batch.position != self.positions[-1]:
             self._close_range(header.base_offset, batch.position)

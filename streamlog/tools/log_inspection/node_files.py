@@ -1,4 +1,4 @@
-"""The small files of a node: who it is, what it must hold, and its checkpoints."""
+"""Checks the small files of a node: its identity, its local state and its checkpoints."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 
 async def check_node_identity(disk: OverlayDisk, findings: Findings) -> NodeIdentity | None:
-    """The identity; None when there is no sound one."""
+    """Return the node's identity, or None if it is missing or damaged."""
     try:
         found = await load_identity(disk)
     except (IdentityRefused, OSError) as error:
@@ -35,7 +35,7 @@ async def check_node_identity(disk: OverlayDisk, findings: Findings) -> NodeIden
 async def check_local_state(
     disk: OverlayDisk, node: NodeIdentity | None, findings: Findings
 ) -> LocalState | None:
-    """What the node must hold; None when that is not known."""
+    """Return the local state, which says what the node must hold, or None if it is unusable."""
     path, file = local_state.PATH, LocalStateFile(disk)
     try:
         await file.load()
@@ -64,7 +64,7 @@ async def check_local_state(
 async def check_checkpoints(
     root: Path, on_read: Callable[[int], None], node: NodeIdentity | None, findings: Findings
 ) -> list[storage_pb2.Checkpoint]:
-    """The sound ones, newest first; the node begins with the first of them."""
+    """Return the valid checkpoints, newest first. The node starts from the first of them."""
     directory_id = node.directory_id if node is not None else None
     sound: list[storage_pb2.Checkpoint] = []
     damaged: list[tuple[str, str]] = []

@@ -1,10 +1,10 @@
-"""A directory whose changes stay in memory.
+"""Presents a directory as a disk whose changes stay in memory.
 
-The store's own code reads a node's files through it, and a whole recovery runs on it, which writes
-checkpoints and segments. It takes as much memory as lies behind the first changed byte of each file:
-the end of a few segments.
+The store's own code reads a node's files through it. A whole recovery can run on it, although that
+writes checkpoints and segments. Each file is held in memory from its first changed byte on, which
+in practice is the end of a few segments.
 
-Invariant: files are opened for reading only.
+Invariant: real files are opened only for reading.
 """
 
 from __future__ import annotations
@@ -16,20 +16,22 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 FREE_BYTES: Final = 1 << 50
-"""What it says is free."""
+"""The free space that the disk reports."""
 
 
 class OverlayFile:
-    """`replication.ports.File`: the first bytes are those of a real file, the others in memory."""
+    """A `replication.ports.File` whose first bytes come from a real file, and whose rest is in
+    memory.
+    """
 
     def __init__(self, path: str, origin: Path, size: int, on_read: Callable[[int], None]) -> None:
-        """`size` bytes are taken from `origin`."""
+        """Take the first `size` bytes from `origin`."""
         self.path = path
         self._origin, self._kept, self._on_read = origin, size, on_read
         self._rest = bytearray()
 
     def read_nowait(self, offset: int, length: int) -> bytes:
-        """Fewer bytes at the end. Raises OSError."""
+        """Read `length` bytes, or fewer at the end of the file. Raises OSError."""
         data = b""
         if size := max(0, min(length, self._kept - offset)):
             self._on_read(size)
@@ -44,7 +46,7 @@ class OverlayFile:
     async def write(self, offset: int, buffers: Sequence[bytes]) -> None:
         data = b"".join(buffers)
         if self.read_nowait(offset, len(data)) == data:
-            return  # a recovery writes most of what it read once more
+            return  # Recovery rewrites most of what it has read.
         if offset < self._kept:
             self._rest[:0] = self.read_nowait(offset, self._kept - offset)
             self._kept = offset
@@ -71,16 +73,18 @@ class OverlayFile:
 
 
 class OverlayDisk:
-    """`replication.ports.Disk`. What a recovery does not do is refused: locking, removing trees,
-    renaming directories."""
+    """A `replication.ports.Disk` that supports only what recovery needs.
+
+    It refuses to lock, to remove trees and to rename directories.
+    """
 
     def __init__(self, root: Path, on_read: Callable[[int], None] = lambda _: None) -> None:
-        """`on_read` hears how many bytes are read."""
+        """Call `on_read` with each number of bytes that is read from a real file."""
         self._root, self._on_read = root, on_read
         self._files: dict[str, OverlayFile | None] = {}
-        """Those that were opened or changed; None: removed."""
+        """The files that were opened or changed. None marks a removed file."""
         self._directories: dict[str, None] = {}
-        """Those that were made."""
+        """The directories that were created."""
 
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
@@ -134,7 +138,7 @@ class OverlayDisk:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), str(self._root))
 
     def _find(self, path: str) -> OverlayFile | None:
-        """The file as it is now; None when there is none. Raises OSError."""
+        """Return the file with its changes, or None if it does not exist. Raises OSError."""
         if path not in self._files:
             origin = self._root / path
             try:

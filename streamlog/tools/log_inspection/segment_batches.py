@@ -1,8 +1,8 @@
-"""The batches of a segment file, in order, each checked before it is handed out.
+"""Reads the batches of a segment file in order, and validates each before returning it.
 
-Beside what the node checks when it reads (the frame's checksum, whose log it is, that it begins
-where the one before ended), the producer's own checksum and the order of the terms are checked.
-Memory: one chunk, or the longest frame.
+Like a node, it checks a frame's checksum, its log, and that it begins where the previous one ended.
+It also checks the producer's checksum and the order of the terms. It holds one chunk or one frame
+in memory, whichever is larger.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ CHUNK_BYTES: Final = 1 << 20
 
 
 class DamagedSegment(Exception):
-    """A segment file is not what it should be; the message says where."""
+    """A segment file is damaged. The message says where."""
 
 
 class TornSegment(DamagedSegment):
-    """It ends within a frame: so does the newest file of a log after a crash."""
+    """A segment file ends within a frame, as the newest file of a log may after a crash."""
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """A frame that passed its checks, and where it lies."""
+    """A batch is a validated frame with its position in the file."""
 
     position: int
     header: BatchHeader
@@ -57,15 +57,15 @@ class Batch:
 
     @property
     def payload(self) -> bytes:
-        """As the producer compressed it."""
+        """The records as the producer compressed them."""
         return self.header.payload(self.frame, 0)
 
 
 class SegmentBatches:
-    """One segment file; `end` and `position` follow the batches that were handed out."""
+    """Reads one segment file. `end` and `position` advance with each batch that is yielded."""
 
     def __init__(self, path: Path, on_read: Callable[[int], None] = lambda _: None) -> None:
-        """Reads the head. Raises DamagedSegment, OSError."""
+        """Read the file's header. Raises DamagedSegment and OSError."""
         self._path, self._on_read = path, on_read
         self.size = path.stat().st_size
         with path.open("rb") as file:
@@ -77,13 +77,15 @@ class SegmentBatches:
         except DamagedFile as error:
             raise DamagedSegment(error.detail) from error
         self.end = self.info.base_offset
-        """Exclusive end offset."""
+        """The exclusive end offset of the batches so far."""
         self.position = SEGMENT_INFO_BYTES
-        """Where the next batch begins."""
+        """The byte at which the next batch begins."""
         self._term = 0
 
     def batches(self, stop_offset: int | None = None) -> Iterator[Batch]:
-        """Up to an offset; without one to the end of the file. Raises DamagedSegment, OSError."""
+        """Yield the batches up to `stop_offset` or the end of the file. Raises DamagedSegment and
+        OSError.
+        """
         with self._path.open("rb") as file:
             file.seek(self.position)
             chunk, at = b"", 0
@@ -111,7 +113,9 @@ class SegmentBatches:
                 yield batch
 
     def _filled(self, file: BinaryIO, chunk: bytes, at: int, length: int) -> tuple[bytes, int]:
-        """A chunk with so many bytes from `at` on, unless the file ends before."""
+        """Return a chunk and an index with at least `length` bytes after it, unless the file ends
+        first.
+        """
         if len(chunk) - at >= length:
             return chunk, at
         more = file.read(max(CHUNK_BYTES, length))
@@ -135,7 +139,7 @@ class SegmentBatches:
         return batch
 
     def _check_footer(self, rest: bytes) -> None:
-        """An optional end, which versions before this one did not write."""
+        """Check the footer, which is optional because earlier versions did not write it."""
         try:
             footer = batch_pb2.BatchSet.FromString(rest).footer
         except DecodeError as error:

@@ -27,7 +27,7 @@ STATUS_EVERY_S: Final = 1.0
 
 
 class Verification:
-    """What was found below several paths."""
+    """Collects the findings for several paths, and passes its progress to `show`."""
 
     def __init__(self, show: Callable[[str], None]) -> None:
         self.findings = Findings()
@@ -37,9 +37,10 @@ class Verification:
         self._shown_s = 0.0
 
     def check(self, path: Path) -> None:
-        """A data directory, a directory with some in it, a directory of segments, or a file.
+        """Check a data directory, a directory of those, a directory of segments, or one segment
+        file.
 
-        Raises CommandFailed when it is none of these, or a node runs on it.
+        Raises CommandFailed if the path is none of these, or if a node runs on it.
         """
         if not path.exists():
             raise CommandFailed(f"{path}: No such file or directory", EXIT_USAGE)
@@ -48,7 +49,7 @@ class Verification:
                 self._check_directory(path)
             else:
                 self._check_file(path)
-        except OSError as error:  # of a file it would be a finding
+        except OSError as error:  # An error about one file would have become a finding.
             raise CommandFailed(f"{error.filename}: {error.strerror}", EXIT_USAGE) from error
 
     def _check_directory(self, path: Path) -> None:

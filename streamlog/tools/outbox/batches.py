@@ -1,4 +1,4 @@
-"""Batches that any reader can send again or find in the log."""
+"""Sends outbox rows in batches that any reader can send again or find in the log."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ Content = tuple[bytes | None, bytes | None, Headers]
 
 
 class Batch(NamedTuple):
-    """Invariant: it is not in the log before the offset `start`."""
+    """A batch's identity, which is stored as the mark of its rows.
+
+    Invariant: the batch is not in the log before the offset `start`.
+    """
 
     cluster_id: str
     topic: str
@@ -50,7 +53,7 @@ class Batch(NamedTuple):
 
 
 def as_bytes(content: str | bytes | None) -> bytes | None:
-    """Text is UTF-8."""
+    """Encode text as UTF-8, and return anything else unchanged."""
     return content.encode() if isinstance(content, str) else content
 
 
@@ -61,7 +64,7 @@ def content_of(row: Row) -> Content:
 
 
 def encoded(row: Row, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
-    """As the record with this index in a batch. Raises ValueError."""
+    """Encode a row as the record with this index in a batch. Raises ValueError."""
     if row.headers is None:
         raise ValueError("its headers are not a JSON object")
     headers = [*row.headers, [HEADER, f"{token}:{row.id}"]]
@@ -70,7 +73,7 @@ def encoded(row: Row, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
 
 
 class Batches:
-    """Raises ClientError, TimeoutError."""
+    """Creates, sends and finds batches in the cluster. Methods raise ClientError and TimeoutError."""
 
     def __init__(self, client: Client) -> None:
         self._client, self._metadata = client, ClusterMetadata(**client.settings)
@@ -80,7 +83,7 @@ class Batches:
         self.cluster_id = ""
 
     async def init_producer(self) -> None:
-        """Before anything else."""
+        """Get a producer id. Call this before any other method."""
         method, request = LOG_SERVICE + "InitProducer", pb.InitProducerRequest()
         told = await self._metadata.call_any(
             method, request, pb.InitProducerResponse, idempotent=True
@@ -89,14 +92,14 @@ class Batches:
         self.cluster_id = self._metadata.connections.cluster_id
 
     async def topic(self, name: str) -> TopicView:
-        """As it was a moment ago."""
+        """Return a topic's metadata, which is refreshed when it is older than METADATA_AGE_S."""
         if time.monotonic() - self._refreshed_s > METADATA_AGE_S:
             await self._metadata.refresh()
             self._refreshed_s = time.monotonic()
         return await self._metadata.topic(name)
 
     async def new(self, topic: TopicView, partition: int) -> Batch:
-        """With an epoch of its own, which fences the earlier ones."""
+        """Return a new batch. It has its own producer epoch, which fences the earlier batches."""
         if self._epoch == EPOCH_MAX:
             await self.init_producer()
         self._epoch += 1
@@ -104,7 +107,7 @@ class Batches:
         return Batch(*to, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES))
 
     async def end(self, batch: Batch) -> int:
-        """Of its partition."""
+        """Return the end offset of the batch's partition."""
         to = batch.topic_id, batch.partition
         return (await OffsetLookup(LeaderCalls(self._metadata)).find([to], "latest"))[0].offset
 
@@ -127,7 +130,9 @@ class Batches:
         return found
 
     async def send(self, batch: Batch, rows: Sequence[Row]) -> None:
-        """One attempt: only a reader that still has the lock may make another."""
+        """Make one attempt to send the batch. Only a reader that still has the lock may make
+        another.
+        """
         entry = pb.ProduceEntry(topic_id=batch.topic_id, batch=self._framed(batch, rows))
         if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
             raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)

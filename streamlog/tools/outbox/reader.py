@@ -39,7 +39,7 @@ LOCKED: Final = "another transaction has locked it; trying again"
 
 @dataclass(slots=True, eq=False)
 class _Move:
-    """One batch during a round."""
+    """A move is the state of one batch during a round."""
 
     batch: Batch
     rows: list[Row]
@@ -82,7 +82,7 @@ class Reader:
                 self._held_before, self._held, retry_at_s = self._held, {}, math.inf
 
     async def _round(self) -> bool:
-        """Whether it moved a row, or found none."""
+        """Run one round. Return True if it moved a row or found none."""
         topics = [each for each in self._held if isinstance(each, str)]
         ids = [each for each in self._held if not isinstance(each, str)]
         by_topic = defaultdict(list)
@@ -155,7 +155,7 @@ class Reader:
                     f"row {part[0].id} was sent to cluster {batch.cluster_id}; name that one"
                     " with --bootstrap, or set the column batch to NULL to send such rows here, too"
                 )
-            # Ids of topics rise: a lower one is from a node that lags.
+            # Topic ids only rise, so a lower `topic.topic_id` comes from a node that lags.
             if batch.topic != topic.name or batch.topic_id < topic.topic_id:
                 moves.append(_Move(batch._replace(topic=""), part, [], is_new=False))
             else:
@@ -177,7 +177,7 @@ class Reader:
         return True
 
     async def _mark(self, moves: list[_Move]) -> list[_Move]:
-        """Commit the marks of the batches that are to be sent. Return the moves that can go on."""
+        """Commit the marks of the batches that are to be sent. Return the moves that can continue."""
         if not moves:
             return []
         ready = []

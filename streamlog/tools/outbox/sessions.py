@@ -33,7 +33,7 @@ _TEMPORARY: Final = re.compile(
 async def read_outbox(
     options: dict[str, Any], name: str, new_client: Callable[[], Client], note: Note
 ) -> None:
-    """Read the table until this is cancelled. Raises CommandFailed, ClientError."""
+    """Read the table until the task is cancelled. Raises CommandFailed and ClientError."""
     async with new_client() as client:
         batches = Batches(client)
         await batches.init_producer()
@@ -41,7 +41,9 @@ async def read_outbox(
 
 
 class _Sessions:
-    """One session after another. Once the table was usable, no database error ends the command."""
+    """Opens one session after another. Once the table was usable, no database error ends the
+    command.
+    """
 
     def __init__(self, options: dict[str, Any], name: str, batches: Batches, note: Note) -> None:
         self._options, self._name, self._batches, self._note = options, name, batches, note

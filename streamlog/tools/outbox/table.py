@@ -1,4 +1,4 @@
-"""The outbox table. Every statement runs on the session that holds the reader's advisory locks.
+"""Reads and changes the outbox table, always on the session that holds the reader's advisory locks.
 
 Invariant: a row is marked or deleted only while `lock` holds it, with the content that was read.
 """
@@ -33,7 +33,8 @@ CREATE INDEX ON {table} (topic) WHERE batch IS NOT NULL;"""
 ROUND_ROWS: Final = 2_000
 ROUND_BYTES: Final = 4 << 20
 ROW_BYTES_MAX: Final = 16 << 20
-"""No topic takes more. A larger row comes without its content, as the last of its round."""
+"""No topic accepts a larger record. A larger row is read without its content, and ends its round.
+"""
 SESSION_TIMEOUT_MS: Final = 10_000
 LOCK_CLASS: Final = int.from_bytes(b"SLOB")
 """The advisory lock on the table's OID. Readers of earlier versions take only this one."""
@@ -116,7 +117,7 @@ class TableChanged(Exception):
 
 
 def quoted(name: str) -> str:
-    """For SQL. Raises CommandFailed."""
+    """Return a table's name quoted for SQL. Raises CommandFailed."""
     parts = name.split(".")
     if redact_urls(name) != name:  # PostgreSQL would repeat a part of it, which nothing recognises.
         raise CommandFailed(
@@ -130,7 +131,7 @@ def quoted(name: str) -> str:
 
 
 def connection_options(dsn: str) -> dict[str, Any]:
-    """Raises CommandFailed, which repeats nothing of the DSN."""
+    """Return psycopg's options for a DSN. Raises CommandFailed, whose message repeats none of it."""
     try:
         given = conninfo_to_dict(dsn)
     except (ProgrammingError, UnicodeError):
@@ -138,7 +139,7 @@ def connection_options(dsn: str) -> dict[str, Any]:
             "--dsn is neither postgresql://USER@HOST/DATABASE nor 'host=… user=… dbname=…'",
             EXIT_USAGE,
         ) from None
-    # In the text, too: libpq takes a badly escaped password for a host or port, and tells those.
+    # Search the raw text too: libpq reads a badly escaped password as a host or port, and prints it.
     text = " ".join([dsn, *(f"{key}=" for key in given)])
     if re.search(r"://.*:.*@|(password|secret|_key)\s*=", text, re.IGNORECASE):
         raise CommandFailed(

@@ -1,7 +1,7 @@
 """Finds the rows and cells of CSV (RFC 4180), in the dialects that spreadsheets write.
 
 The module `csv` is not used for three reasons. It pulls its input, while ours arrives block by
-block. It cannot go on after a bad row, which `--from-line` needs. It also does not say whether a
+block. It cannot continue after a bad row, which `--from-line` needs. It also does not say whether a
 cell was in quotes, and only spaces outside of quotes are padding.
 """
 

@@ -1,8 +1,9 @@
-r"""The lines of standard input or of a file, as they come.
+"""Reads the lines of standard input or of a file as they arrive.
 
-What ends a line: `\n`. Where the first line ends with `\r\n`, all may, as Windows writes them; else a
-`\r` belongs to the line that it ends. Blank lines behind the last text are none. All of that is what
-people save; lines that a program sends by a template are taken exactly as they are.
+A newline ends a line. If the first line ends with a carriage return and a newline, as on Windows,
+that carriage return is removed from all lines. Otherwise a carriage return belongs to its line.
+Trailing blank lines are skipped. These rules suit files that people save. Raw input, and input
+whose template needs exact bytes, is taken as it is.
 """
 
 from __future__ import annotations
@@ -23,17 +24,19 @@ from streamlog.tools.record_formats.parser import LineUnreadable
 
 BLOCK_BYTES: Final = 256 * 1024
 BLOCKS_AHEAD: Final = 4
-"""Blocks that are read and not yet sent; then the reader waits."""
+"""The reader waits when this many blocks are read but not yet processed."""
 LINE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""No batch holds more; a longer line ends the command instead of filling the memory."""
+"""No batch holds a longer line. Such a line ends the command instead of filling the memory."""
 BLANK_LINES_MAX: Final = 100_000
-"""So many are kept back until it is known whether the input ends with them."""
+"""The most blank lines that are held back until it is known whether the input ends with them."""
 _CONTROLS: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
-"""What no text holds."""
+"""These control characters do not occur in text."""
 
 
 def open_input(file: Path | None) -> int:
-    """The descriptor to read; standard input for None and "-". Raises CommandFailed."""
+    """Return the descriptor to read, which is standard input for None and "-". Raises
+    CommandFailed.
+    """
     if file is None or str(file) == "-":
         return sys.stdin.fileno()
     try:
@@ -62,7 +65,7 @@ class Input(ABC):
 
 
 class LineSplitter(Input):
-    """Blocks in, whole lines out, without their ends.
+    """Splits blocks into whole lines, without their line endings.
 
     Invariant: the lines are the same wherever the blocks end.
     """
@@ -75,14 +78,14 @@ class LineSplitter(Input):
         windows: bool | None = None,
         raw: bool = False,
     ) -> None:
-        r"""How to read lines.
+        """Choose how lines are read. Raises CommandFailed for an unknown encoding.
 
         Args:
-            tell: Called with what somebody should know about lines that are stored as they are.
-            encoding: As `Utf8Blocks` takes it. Raises CommandFailed.
-            windows: Lines end with `\r\n`; None: if the first one does; False: each newline ends
-                a line, and nothing else does.
-            raw: The bytes as they are; `windows` is False.
+            note: Called with a remark about lines that may not be stored as the user meant.
+            encoding: As `Utf8Blocks` takes it.
+            windows: Whether lines end with CR LF. With None, the first line decides. With False,
+                each newline ends a line, and blank lines are kept.
+            raw: Whether to take the bytes as they are. It implies that `windows` is False.
         """
         self._tell = tell
         self._text = None if raw else Utf8Blocks(encoding)
@@ -91,16 +94,16 @@ class LineSplitter(Input):
         self._windows = False if raw else windows
         self._drops_blanks = self._windows is not False
         self._has_text = False
-        """A line that is not blank came."""
+        """Whether a line that is not blank has arrived."""
         self._blanks: list[bytes] = []
-        """Lines that are kept back."""
+        """The blank lines that are held back."""
         self._rest: list[bytes] = []
         self._rest_bytes = 0
         self._number = 0
-        """Of lines that were split off."""
+        """The number of lines that were split off."""
 
     def feed(self, block: bytes) -> list[bytes]:
-        """The lines that are complete now; an empty block ends the input."""
+        """Return the lines that are complete now. An empty block ends the input."""
         data = block if self._text is None else self._text.feed(block)
         *lines, last = data.split(b"\n")
         if lines:
@@ -120,7 +123,7 @@ class LineSplitter(Input):
         return self._without_blanks(lines, final=not block) if self._drops_blanks else lines
 
     def _tail(self, *, alone: bool) -> list[bytes]:
-        """What stands behind the last newline; `alone`: there is none."""
+        """Return the text after the last newline. `alone` means that the input has no newline."""
         tail = b"".join(self._rest)
         if alone and self._windows is not False:
             if b"\r" in tail.rstrip(b"\r") and not _CONTROLS.search(tail):
@@ -142,7 +145,7 @@ class LineSplitter(Input):
         return lines
 
     def _check(self, lines: list[bytes], joined: bytes) -> None:
-        """Tell of the first line that may not be stored as it was meant."""
+        """Report the first line that may not be stored as the user meant."""
         if self._checks_ends and not self._windows and b"\r" in joined:
             ends = (index for index, line in enumerate(lines) if line.endswith(b"\r"))
             if (index := next(ends, None)) is not None:
@@ -163,7 +166,7 @@ class LineSplitter(Input):
                 )
 
     def _without_blanks(self, lines: list[bytes], *, final: bool) -> list[bytes]:
-        """Keep back those behind text, until more of it follows."""
+        """Hold back the blank lines after text until more text follows."""
         lines = self._blanks + lines
         end = len(lines)
         self._has_text = self._has_text or any(map(bytes.strip, lines))
@@ -177,10 +180,10 @@ class LineSplitter(Input):
 
 
 async def read_lines(descriptor: int, splitter: Input) -> AsyncIterator[list[bytes]]:
-    """Yield whole items as they come. Raises LineUnreadable, for the item after the last.
+    """Yield whole items as they arrive. Raises LineUnreadable for the item after the last one.
 
-    A thread reads, because whether a descriptor can be polled depends on what it is. It is a
-    daemon on the bare descriptor: Ctrl-C must not wait for a terminal, nor for a lock of `sys`.
+    A thread reads, because not every kind of descriptor can be polled. It is a daemon thread and
+    uses the bare descriptor, so that Ctrl-C waits neither for a terminal nor for a lock of `sys`.
     """
     loop = asyncio.get_running_loop()
     blocks: asyncio.Queue[bytes | OSError] = asyncio.Queue()
@@ -197,7 +200,7 @@ async def read_lines(descriptor: int, splitter: Input) -> AsyncIterator[list[byt
             try:
                 loop.call_soon_threadsafe(blocks.put_nowait, block)
             except RuntimeError:
-                return  # the loop is closed: the command ended first
+                return  # The loop is closed, because the command ended first.
 
     threading.Thread(target=read, daemon=True).start()
     block: bytes | OSError = b"more"

@@ -1,8 +1,7 @@
-"""Input as people save it, in whatever encoding, made UTF-8 block by block.
+"""Converts input from any encoding to UTF-8, block by block.
 
-A byte-order mark says how a file is written, and is no part of its text: it goes before what the
-user named. Without both the bytes stay as they are, which is right for UTF-8 and for whatever else a
-program sends.
+A byte-order mark overrides the encoding that the user named, and is removed. Without a mark and an
+encoding the bytes stay unchanged, which is right for UTF-8 and for binary data.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from streamlog.files.small_files import HEAD_BYTES, detect_encoding
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 _MARKER: Final = 0xDC00
-"""Half a surrogate pair, which no text holds: stands for a byte that can not be decoded."""
+"""The first of the lone surrogates that stand for undecodable bytes. No text contains them."""
 
 
 def _mark(error: UnicodeError) -> tuple[str, int]:
@@ -26,19 +25,19 @@ codecs.register_error("streamlog.mark", _mark)
 
 
 class Utf8Blocks:
-    """Makes blocks of the input UTF-8.
+    """Converts blocks of input to UTF-8.
 
-    Invariant: after an `error` nothing more comes.
+    Invariant: once `error` is set, `feed` returns nothing more.
     """
 
     def __init__(self, encoding: str | None = None) -> None:
-        """`encoding`: None: by the mark, else as it is. Raises CommandFailed."""
+        """Take the input's encoding, or None. Raises CommandFailed if it is unknown."""
         self._encoding = encoding
         self._head: bytes | None = b""
-        """The first bytes, until they are enough."""
+        """The first bytes, until they show whether there is a byte-order mark."""
         self._decoder: codecs.IncrementalDecoder | None = None
         self.error = ""
-        """What is wrong with what follows the last block."""
+        """The reason why the input after the last returned text cannot be converted."""
         if encoding is not None:
             try:
                 newline = "\n".encode(encoding)
@@ -53,7 +52,7 @@ class Utf8Blocks:
                 )
 
     def feed(self, block: bytes) -> bytes:
-        """The next part of the text; an empty block ends the input."""
+        """Return the next part of the text. An empty block ends the input."""
         if self._head is not None:
             head = self._head + block
             if block and len(head) < HEAD_BYTES and _may_be_marked(head):
@@ -69,7 +68,7 @@ class Utf8Blocks:
         return block if self._decoder is None else self._decoded(block, final=not block)
 
     def _begin(self, head: bytes) -> bytes:
-        """Choose the decoder; returns what follows the mark."""
+        """Choose the decoder, and return the bytes after the byte-order mark."""
         encoding = self._encoding
         wide, mark_bytes = detect_encoding(head)
         if mark_bytes:
@@ -80,7 +79,7 @@ class Utf8Blocks:
                 " --raw stores the bytes as they are"
             )
         elif encoding is not None and codecs.lookup(encoding).name in {"utf-16", "utf-32"}:
-            encoding = wide or f"{codecs.lookup(encoding).name}-le"  # what Windows writes
+            encoding = wide or f"{codecs.lookup(encoding).name}-le"  # Windows writes little-endian.
         if encoding is not None:
             self._encoding = encoding
             self._decoder = _decoder(encoding)

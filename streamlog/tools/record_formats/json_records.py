@@ -95,7 +95,9 @@ def _time_of(content: dict[str, Any], field: str) -> int | None:
 
 
 def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
-    """Text is taken as UTF-8; anything else but null is JSON again."""
+    """Return a field as bytes. Text becomes UTF-8 or is decoded from base64, and other values
+    become JSON.
+    """
     value = content.get(field)
     if value is None:
         return None

@@ -1,7 +1,7 @@
-r"""A line of input as a record: all of it, key and value, or by a template.
+"""Parses a line of input as a value, as a key and a value, or by a template.
 
-Templates are those of `record_template`, with the fields that a record can be given. A field ends
-where the text behind it begins for the first time; the last one ends with the line.
+Templates have the syntax of the module `template`, with the fields that a producer can set. A field
+ends at the first occurrence of the text that follows it. The last field ends with the line.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ENCODED: Final = ("hex", "base64")
 
 
 class ParsedRecord(NamedTuple):
-    """What a line says; None: it says nothing of it, or null."""
+    """The parts of a record that a line gives. A part is None if it is missing or null."""
 
     key: bytes | None
     value: bytes | None
@@ -42,7 +42,7 @@ class ParsedRecord(NamedTuple):
 
 
 class LineUnreadable(Exception):
-    """The line is no record; the message says why, and does not repeat the line."""
+    """A line cannot be read as a record. The message says why, and does not repeat the line."""
 
 
 Parser = Callable[[bytes], ParsedRecord | None]
@@ -61,12 +61,14 @@ def listed(names: Collection[str]) -> str:
 
 
 def value_parser(key: bytes | None) -> Parser:
-    """The line is the value; all records have one key, or none."""
+    """Return a parser that takes the whole line as the value, and gives every record this key."""
     return lambda line: ParsedRecord(key, line)
 
 
 def separator_parser(separator: bytes) -> Parser:
-    """Key before the separator, value behind it; a line without it has no key."""
+    """Return a parser that splits a line into key and value. A line without the separator has no
+    key.
+    """
 
     def parse(line: bytes) -> ParsedRecord:
         head, found, rest = line.partition(separator)
@@ -76,7 +78,7 @@ def separator_parser(separator: bytes) -> Parser:
 
 
 def with_null(parse: Parser, marker: bytes) -> Parser:
-    """Keys and values that are the marker are null."""
+    """Return a parser that turns keys and values that equal the marker into null."""
 
     def parse_nulls(line: bytes) -> ParsedRecord | None:
         if (record := parse(line)) is None:
@@ -91,7 +93,7 @@ def with_null(parse: Parser, marker: bytes) -> Parser:
 def with_defaults(
     parse: Parser, headers: Headers, partition: int | None, timestamp_ms: int | None
 ) -> Parser:
-    """Headers for every record; partition and time for those whose line does not say."""
+    """Return a parser that adds these headers, and fills in a missing partition or timestamp."""
 
     def parse_complete(line: bytes) -> ParsedRecord | None:
         if (record := parse(line)) is None:
@@ -106,7 +108,7 @@ def with_defaults(
 
 
 def template_parser(template: str) -> Parser:
-    """Read lines by a template. Raises CommandFailed; the parser raises LineUnreadable."""
+    """Return a parser for a template. Raises CommandFailed, and the parser raises LineUnreadable."""
     pieces = _checked(template)
     fields = [piece for piece in pieces if isinstance(piece, Field)]
     pattern = re.compile(b"".join(map(_pattern, pieces)), re.DOTALL)
@@ -135,7 +137,7 @@ def template_parser(template: str) -> Parser:
 
 
 def _checked(template: str) -> list[Piece]:
-    """The pieces without the newline at the end. Raises CommandFailed."""
+    """Validate a template, and return its pieces without the final newline. Raises CommandFailed."""
     pieces = parse_template(_OPTION, template, LETTERS)
     if pieces and isinstance(pieces[-1], Literal) and pieces[-1].text.endswith(b"\n"):
         last = Literal(pieces[-1].text[:-1].removesuffix(b"\r"))
@@ -162,7 +164,7 @@ def _checked(template: str) -> list[Piece]:
 
 
 def ends_with_bytes(template: str) -> bool:
-    """Whether a carriage return at the end of a line may belong to the last field."""
+    """Return whether a carriage return at the end of a line may belong to the last field."""
     last = _checked(template)[-1]
     return isinstance(last, Field) and (
         last.letter == "h" or (last.letter in "kv" and last.argument not in _ENCODED)

@@ -1,7 +1,7 @@
-r"""Templates of records, `%k\t%v\n`: what stands between the fields, and the fields.
+"""Parses record templates, such as `%k=%v`, into fields and the text between them.
 
-`consume` prints records by them and `produce` reads lines by them. The letters are those of rpk
-where it has the same thing.
+`consume` prints records with a template, and `produce` reads lines with one. The letters are those
+of rpk wherever it has the same field.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ _ESCAPE: Final = re.compile(
     rb"\\(x[0-9A-Fa-f]{2}|u(?![Dd][89A-Fa-f])[0-9A-Fa-f]{4}|[\x80-\xff]+|.|$)", re.DOTALL
 )
 _ESCAPED: Final = {b"t": b"\t", b"n": b"\n", b"r": b"\r", b"0": b"\0", b"\\": b"\\", b"": b"\\"}
-"""A backslash that nothing follows is one."""
+"""The meanings of the simple escapes. A backslash at the end stands for itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Literal:
-    """Text as it is."""
+    """A literal is the text between fields."""
 
     text: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A percent sign, a letter, and what stands in braces behind them, if anything does."""
+    """A field is a percent sign, a letter, and an optional argument in braces."""
 
     letter: str
     argument: str | None = None
@@ -44,14 +44,14 @@ Piece = Literal | Field
 
 
 def parse_template(option: str, template: str, letters: Mapping[str, str]) -> list[Piece]:
-    r"""The pieces in order; neighbouring literals are one.
+    """Return the pieces of a template in order, with adjacent literals joined.
 
     Args:
-        option: Whose value the template is, for errors.
-        template: May contain what `unescape` knows; %% is a percent sign.
-        letters: What each known letter stands for.
+        option: The option whose value the template is, for error messages.
+        template: It may contain the escapes of `unescape`, and %% for a percent sign.
+        letters: The meaning of each known letter.
 
-    Raises CommandFailed, with all known letters or escapes, for another one.
+    Raises CommandFailed for an unknown letter or escape. The message lists the known ones.
     """
     pieces: list[Piece] = []
     text = ""
@@ -86,7 +86,7 @@ def parse_template(option: str, template: str, letters: Mapping[str, str]) -> li
 
 
 def _braces(option: str, template: str, position: int) -> str:
-    """What stands between the brace at the position and the one that closes it."""
+    """Return the text between the brace at `position` and the one that closes it."""
     depth = 0
     for end in range(position, len(template)):
         depth += {"{": 1, "}": -1}.get(template[end], 0)
@@ -96,8 +96,9 @@ def _braces(option: str, template: str, position: int) -> str:
 
 
 def unescape(option: str, text: str) -> bytes:
-    """What people mean by text with escapes, as shells hand it on. Raises CommandFailed, with all
-    that are known, for another one."""
+    """Return an argument as bytes, with its escapes replaced. Raises CommandFailed for an unknown
+    one.
+    """
 
     def replacement(match: re.Match[bytes]) -> bytes:
         code: bytes = match[1]

@@ -26,7 +26,7 @@ from tests.support.processes.node_processes import until
 
 @pytest.fixture
 def user(kafka_node, bootstrap, tmp_path, monkeypatch):
-    monkeypatch.setattr(importer, "LOOK_S", 0.05)
+    monkeypatch.setattr(importer, "REFRESH_S", 0.05)
     monkeypatch.setattr(source, "PAUSE_S", 0.02)
     with closing(Migration(kafka_node.kafka_bootstrap, bootstrap, tmp_path)) as user:
         yield user
@@ -235,7 +235,7 @@ def test_a_fenced_importer_writes_nothing(user, after, monkeypatch):
 
     user.create()
     user.send(b"a")
-    monkeypatch.setattr(importer, "LOOK_S", PATIENCE_S)
+    monkeypatch.setattr(importer, "REFRESH_S", PATIENCE_S)
     after(Importer, "_map_groups", fence)
     user.refused("has taken over")
     assert user.values() == []

@@ -111,7 +111,7 @@ class _Query:
                 if result is not None and statement.type not in _SILENT:
                     await self._print(result, output, print_rows)
         except duckdb.Error as error:
-            raise self._failure or _told(error) from None
+            raise self._failure or _failure_of(error) from None
         finally:
             # Closing waits for DuckDB's threads, which may wait for this loop.
             self._interrupt()
@@ -259,7 +259,7 @@ class _Query:
             await in_thread(batches.close, self._interrupt)
 
 
-def _told(error: duckdb.Error) -> CommandFailed:
+def _failure_of(error: duckdb.Error) -> CommandFailed:
     """Return DuckDB's error on one line, without its copy of the statement."""
     message = " ".join(str(error).partition("\nLINE ")[0].split())
     if isinstance(error, duckdb.ParserException):

@@ -45,9 +45,9 @@ def inspect(path: Path) -> list[dict[str, Any]]:
             chain = read_certificates(file)
             for certificate in chain:
                 if certificate not in seen or file.stem not in CAS:
-                    problems = list(_of_validity(certificate))
+                    problems = list(_validity_problems(certificate))
                     if certificate is chain[0]:
-                        problems += _of_neighbours(file, chain)
+                        problems += _key_and_ca_problems(file, chain)
                     rows.append(_row(file, certificate, problems))
             seen.update(chain)
         except CommandFailed as failure:
@@ -66,7 +66,7 @@ def _row(file: Path, certificate: x509.Certificate | None, problems: list[str]) 
     }
 
 
-def _of_validity(certificate: x509.Certificate) -> Iterator[str]:
+def _validity_problems(certificate: x509.Certificate) -> Iterator[str]:
     begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     now = datetime.now(UTC)
     if now > end:
@@ -79,7 +79,7 @@ def _of_validity(certificate: x509.Certificate) -> Iterator[str]:
         yield "expires soon"
 
 
-def _of_neighbours(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
+def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
     kind = KINDS.get(file.stem)
     key = file if file.match("ca/*.pem") else file.with_suffix(".key")
     try:
@@ -94,7 +94,7 @@ def _of_neighbours(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
                 yield f"no CA of {kind.ca}.crt has signed it"
     except CommandFailed as failure:
         yield failure.message
-    if not file.stem.startswith("peer") and (problem := _for_grpc(file, chain)):
+    if not file.stem.startswith("peer") and (problem := _grpc_problem(file, chain)):
         yield problem
     if file.match("node-*/peer.crt"):
         uri = f"streamlog:node:{file.parent.name.removeprefix('node-')}"
@@ -102,7 +102,7 @@ def _of_neighbours(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
             yield f"lacks the URI {uri}"
 
 
-def _for_grpc(file: Path, chain: list[x509.Certificate]) -> str:
+def _grpc_problem(file: Path, chain: list[x509.Certificate]) -> str:
     """Say why gRPC cannot use the certificate of a server, a client or a CA, or return ""."""
     if _is_authority(chain[0]):
         return authority_problem(chain[0])

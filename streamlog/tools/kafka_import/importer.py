@@ -19,7 +19,7 @@ from streamlog.tools.kafka_import.partition_copy import PartitionCopy, Tolerance
 from streamlog.tools.kafka_import.source import Fetched, Offsets, Source
 from streamlog.tools.kafka_import.topics import TopicPlan, pairs_of, provide_topics, start_over
 
-LOOK_S: Final = 2.0
+REFRESH_S: Final = 2.0
 """The interval at which the source's end offsets, partitions and consumer groups are read."""
 
 
@@ -41,7 +41,7 @@ class Importer:
         self._plans = {plan.name: plan for plan in plans}
         self._tolerance, self._note = tolerance, tolerance.note
         self._ends: Offsets = {}
-        self._looked_s = time.monotonic()
+        self._refreshed_s = time.monotonic()
         self.copies: dict[TopicPartition, PartitionCopy] = {}
         self.groups: dict[str, GroupState] = {}
 
@@ -52,18 +52,18 @@ class Importer:
 
     def trouble(self) -> str | None:
         """Return a message if `lag` is out of date, which blames the destination."""
-        stalled = time.monotonic() - self._looked_s > 5 * LOOK_S
+        stalled = time.monotonic() - self._refreshed_s > 5 * REFRESH_S
         return "this cluster is slow or down ('streamlog cluster status')" if stalled else None
 
     async def catch_up(self) -> None:
         """Copy the records that the source has now, and map the consumer groups."""
-        await self._look()
+        await self._refresh()
         # A consumer group that switches over too early then finds offsets, and skips nothing.
         await self._map_groups()
         ends = self._ends
         while any(self.copies[pair].position < end for pair, end in ends.items()):
             await self._copy_some()
-        await self._look()
+        await self._refresh()
         await self._map_groups()
 
     async def follow(self) -> None:
@@ -75,7 +75,7 @@ class Importer:
 
         async def groups() -> None:
             while True:
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(REFRESH_S)
                 before = self.groups
                 await self._map_groups()
                 for name, state in self.groups.items():
@@ -88,14 +88,14 @@ class Importer:
         """Catch up, check that the source is no longer used, and give the topics their final
         settings.
         """
-        await self._look()
+        await self._refresh()
         ends = await self._source.ends(self.copies, stable=False)
         await self.catch_up()
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(REFRESH_S)
         committed = await self.source_groups()
         reads = await for_each(committed, lambda group: self._source.reads(group, self._plans))
         await self._map_groups()
-        await self._look()
+        await self._refresh()
         now = await self._source.ends(self.copies, stable=False)
         for pair, end in now.items():
             if end < self.copies[pair].position:
@@ -115,7 +115,7 @@ class Importer:
             if names:
                 why = text.format(first_of(sorted(set(names))))
                 raise CommandFailed(f"not finished: at the source {why}, and --finish again")
-        await self._release()
+        await self._apply_final_settings()
 
     async def source_groups(self) -> dict[str, Offsets]:
         """Return each consumer group's committed offsets in the imported topics, if it has any."""
@@ -140,8 +140,8 @@ class Importer:
         polled = await self._source.poll()
         counts = await for_each({pair.topic for pair in polled}, self._partition_count)
         await for_each(polled, lambda pair: self._copy(pair, polled[pair], counts[pair.topic]))
-        if time.monotonic() - self._looked_s > LOOK_S:
-            await self._look()
+        if time.monotonic() - self._refreshed_s > REFRESH_S:
+            await self._refresh()
 
     async def _copy(self, pair: TopicPartition, fetched: Fetched, partitions: int) -> None:
         copy = self.copies[pair]
@@ -179,13 +179,13 @@ class Importer:
             raise start_over(topic, f"{topic} is made anew at the source")
         return now.partitions
 
-    async def _look(self) -> None:
-        await for_each(self._plans, self._look_at)
+    async def _refresh(self) -> None:
+        await for_each(self._plans, self._refresh_topic)
         await for_each(self.copies.values(), PartitionCopy.checkpoint)
         self._ends = await self._source.ends(self.copies)
-        self._looked_s = time.monotonic()
+        self._refreshed_s = time.monotonic()
 
-    async def _look_at(self, topic: str) -> None:
+    async def _refresh_topic(self, topic: str) -> None:
         """Check the topic's fence, and start copying the partitions that are new to this run."""
         plan, pairs = self._plans[topic], pairs_of(topic, await self._partition_count(topic))
         if pairs[0] in self.copies:
@@ -203,7 +203,7 @@ class Importer:
             self.copies.update(await for_each(new, take_over))
             self._source.assign({pair: self.copies[pair].position for pair in new})
 
-    async def _release(self) -> None:
+    async def _apply_final_settings(self) -> None:
         """Give the topics their final settings, unless retention would delete unread records.
 
         Segments end at other offsets than at the source, so the same retention may delete more.

@@ -126,23 +126,23 @@ class Source:
     async def topic(self, name: str) -> SourceTopic:
         """Return the topic's current identity and number of partitions."""
         asked = kafka.TopicCollection([name])
-        (told,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, asked)
+        (response,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, asked)
         # Older streamlog nodes showed their id in hexadecimal, and checkpoints hold that form.
-        uuid = told.topic_id.get_most_significant_bits().to_bytes(8, signed=True)
+        uuid = response.topic_id.get_most_significant_bits().to_bytes(8, signed=True)
         cluster_id = native_cluster_id(self.cluster_id or "", uuid) or self.cluster_id
-        return SourceTopic(f"{cluster_id}/{told.topic_id}", len(told.partitions))
+        return SourceTopic(f"{cluster_id}/{response.topic_id}", len(response.partitions))
 
     async def check_names(self, names: Collection[str]) -> None:
         """Raise CommandFailed unless all these topics exist."""
-        (told,) = await self._ask(
+        (response,) = await self._ask(
             "its topics",
             lambda request_timeout: self._thread.submit(
                 self._admin.list_topics, timeout=request_timeout
             ),
         )
         for name in names:
-            if name not in told.topics:
-                near = " or ".join(map(repr, nearest(name, list(told.topics))))
+            if name not in response.topics:
+                near = " or ".join(map(repr, nearest(name, list(response.topics))))
                 raise CommandFailed(
                     f"Kafka at {self.addresses} has no topic {name!r} that this user may see"
                     + (f"; did you mean {near}?" if near else "")
@@ -151,9 +151,11 @@ class Source:
     async def settings(self, name: str) -> tuple[dict[str, str], set[str]]:
         """Return all settings in effect for a topic, and the names of those that are not defaults."""
         asked = [kafka_admin.ConfigResource("topic", name)]
-        (told,) = await self._ask(f"the settings of {name!r}", self._admin.describe_configs, asked)
-        values = {key: entry.value for key, entry in told.items() if entry.value is not None}
-        return values, {key for key in values if not told[key].is_default}
+        (response,) = await self._ask(
+            f"the settings of {name!r}", self._admin.describe_configs, asked
+        )
+        values = {key: entry.value for key, entry in response.items() if entry.value is not None}
+        return values, {key for key in values if not response[key].is_default}
 
     async def starts(self, pairs: Collection[TopicPartition]) -> Offsets:
         """Return the start offsets of the partitions."""
@@ -170,28 +172,32 @@ class Source:
     ) -> Offsets:
         asked = {kafka.TopicPartition(*pair): spec for pair in pairs}
         level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
-        told = await self._ask("offsets", self._admin.list_offsets, asked, isolation_level=level)
-        return {pair: each.offset for pair, each in zip(pairs, told, strict=True)}
+        response = await self._ask(
+            "offsets", self._admin.list_offsets, asked, isolation_level=level
+        )
+        return {pair: each.offset for pair, each in zip(pairs, response, strict=True)}
 
     async def groups(self) -> list[str]:
         """Return the consumer groups that the user may see."""
-        (told,) = await self._ask("its groups", self._admin.list_consumer_groups)
-        return sorted({group.group_id for group in told.valid})
+        (response,) = await self._ask("its groups", self._admin.list_consumer_groups)
+        return sorted({group.group_id for group in response.valid})
 
     async def committed(self, group: str) -> Offsets:
         """Return a consumer group's committed offsets in all topics."""
         asked = [kafka.ConsumerGroupTopicPartitions(group)]
         call = self._admin.list_consumer_group_offsets
-        (told,) = await self._ask(f"the offsets of group {group!r}", call, asked)
-        return {_pair(each): each.offset for each in told.topic_partitions if each.offset >= 0}
+        (response,) = await self._ask(f"the offsets of group {group!r}", call, asked)
+        return {_pair(each): each.offset for each in response.topic_partitions if each.offset >= 0}
 
     async def reads(self, group: str, topics: Collection[str]) -> bool:
         """Return whether a consumer group reads one of the topics, or may do so after its current
         rebalance.
         """
-        (told,) = await self._ask(f"group {group!r}", self._admin.describe_consumer_groups, [group])
-        read = {at.topic for each in told.members for at in each.assignment.topic_partitions}
-        return not read.isdisjoint(topics) if read else bool(told.members)
+        (response,) = await self._ask(
+            f"group {group!r}", self._admin.describe_consumer_groups, [group]
+        )
+        read = {at.topic for each in response.members for at in each.assignment.topic_partitions}
+        return not read.isdisjoint(topics) if read else bool(response.members)
 
     def assign(self, offsets: Offsets, *, again: bool = False) -> None:
         """Also read these partitions. With `again`, they are assigned already and start anew at the

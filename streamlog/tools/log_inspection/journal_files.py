@@ -86,18 +86,18 @@ class JournalCheck:
             for frame in flush:
                 frames, _ = self._frames.get(frame.file_sequence, (0, 0))
                 self._frames[frame.file_sequence] = frames + 1, frame.header.lsn
-        self._tell_gaps(scan)
+        self._report_gaps(scan)
         end_sequence, end = begin, journal_file.first_frame_offset()
         if scan.unproven:
             last = scan.unproven[-1]
             end_sequence, end = last.file_sequence, last.position + last.length
         for sequence in sequences:
-            await self._tell_file(sequence, headers[sequence], first, end_sequence)
+            await self._report_file(sequence, headers[sequence], first, end_sequence)
         places = {sequence: journal_file.first_frame_offset() for sequence in sequences}
         places[end_sequence] = end
         for sequence in sequences:
             if sequence >= end_sequence:
-                await self._tell_end(scan, sequence, places[sequence], running=running)
+                await self._report_end(scan, sequence, places[sequence], running=running)
 
     async def _header(self, sequence: int) -> FileHeader | None:
         try:
@@ -107,7 +107,7 @@ class JournalCheck:
             self._findings.damaged(path, reason_of(error), NODE_ADVICE)
             return None
 
-    def _tell_gaps(self, scan: JournalScan) -> None:
+    def _report_gaps(self, scan: JournalScan) -> None:
         """Report frames that were durable and cannot be read."""
         recovered = self._recovered
         gaps = [*scan.gaps, *(recovered.gaps if recovered is not None else ())]
@@ -127,14 +127,14 @@ class JournalCheck:
                     what += f": the node may have forgotten votes in {lost} logs"
                 self._findings.damaged(gap.path, what, LOST_ADVICE)
 
-    async def _tell_file(
+    async def _report_file(
         self, sequence: int, header: FileHeader | None, first: int, end_sequence: int
     ) -> None:
         """Report on one file. Recovery begins with the file `first`, and `end_sequence` has the
         last flush.
         """
         path, findings = journal_file.path_of(sequence), self._findings
-        wrong = await self._wrong(sequence, header)
+        wrong = await self._file_problem(sequence, header)
         if header is not None and header.version > FORMAT_VERSION:
             what = f"format version {header.version}; this version knows {FORMAT_VERSION}"
             findings.damaged(path, what, NEWER_ADVICE)
@@ -149,7 +149,7 @@ class JournalCheck:
             told = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
             findings.note(path, f"{wrong}; {told}", Verdict.REBUILT)
 
-    async def _wrong(self, sequence: int, header: FileHeader | None) -> str:
+    async def _file_problem(self, sequence: int, header: FileHeader | None) -> str:
         """Return what is wrong with a file's header or size, or an empty string."""
         if header is None:
             return "its header is damaged"
@@ -162,7 +162,7 @@ class JournalCheck:
             return f"has {size} bytes, its header says {header.file_bytes}"
         return ""
 
-    async def _tell_end(
+    async def _report_end(
         self, scan: JournalScan, sequence: int, position: int, *, running: bool
     ) -> None:
         """Report an incomplete flush at the end of the journal, if there is one."""

@@ -102,7 +102,7 @@ class LogFiles:
         """The base offset of the unsealed segment."""
         self._states: dict[int, bool] = {}
         """Whether each readable state file, by its end offset, matches the batches."""
-        self._fold: LogState | None = None
+        self._computed: LogState | None = None
         """The state that results from the batches so far, or None if that is unknown."""
 
     async def check(self) -> Findings:
@@ -180,23 +180,23 @@ class LogFiles:
             self._check_identity(segment, base)
             rebuilt = RebuiltIndex(base, segment.head, index) if index is not None else None
             if base == 0:
-                self._fold = LogState()
+                self._computed = LogState()
             await self._compare(base)
             for batch in segment.batches(following):
                 batches += 1
                 records += 0 if batch.header.control else batch.header.record_count
-                self._go_on(batch)
+                self._apply(batch)
                 if batch.header.end_offset in self._states:
                     await self._compare(batch.header.end_offset)
                 if rebuilt is not None:
                     rebuilt.add(batch)
         except (DamagedSegment, OSError) as error:
-            self._fold = None
-            self._tell_error(name, error, following, is_last=is_last)
+            self._computed = None
+            self._report_error(name, error, following, is_last=is_last)
             return
         if following is not None and segment.end != following:
-            self._fold = None
-            self._tell_gap(name, segment.end, following, is_last=is_last)
+            self._computed = None
+            self._report_gap(name, segment.end, following, is_last=is_last)
         else:
             what = (
                 f"group {segment.info.identity.group_id}, from offset {base} up to {segment.end}: "
@@ -209,7 +209,7 @@ class LogFiles:
             else:
                 self._note(name, what)
         if index is not None and rebuilt is not None:
-            self._tell_fit(base, index, rebuilt, segment)
+            self._report_fit(base, index, rebuilt, segment)
 
     def _check_identity(self, segment: SegmentBatches, base: int) -> None:
         identity = segment.info.identity
@@ -223,7 +223,7 @@ class LogFiles:
         if segment.info.base_offset != base:
             raise DamagedSegment(f"begins at offset {segment.info.base_offset}")
 
-    def _tell_error(
+    def _report_error(
         self, name: str, error: DamagedSegment | OSError, following: int | None, *, is_last: bool
     ) -> None:
         what = reason_of(error)
@@ -234,7 +234,7 @@ class LogFiles:
         else:
             self._damaged(name, what)
 
-    def _tell_gap(self, name: str, end: int, following: int, *, is_last: bool) -> None:
+    def _report_gap(self, name: str, end: int, following: int, *, is_last: bool) -> None:
         if following <= self._start:
             self._note(name, "below the log's start, and not whole", Verdict.NORMAL)
             return
@@ -257,7 +257,9 @@ class LogFiles:
         for kind, magic in ((INDEX, OFFSET_INDEX_MAGIC), (TIME_INDEX, TIME_INDEX_MAGIC)):
             name = file_name(base, kind)
             path = self._log_path(name)
-            sealed = await self._told(name, read_sealed(self._disk, path, magic, INDEX_VERSION))
+            sealed = await self._read_or_report(
+                name, read_sealed(self._disk, path, magic, INDEX_VERSION)
+            )
             if sealed is not None:
                 contents.append(sealed.content)
             elif base not in self._bases[kind]:
@@ -271,7 +273,7 @@ class LogFiles:
             self._note(name, error.detail, Verdict.REBUILT)
             return None
 
-    def _tell_fit(
+    def _report_fit(
         self, base: int, saved: SegmentIndex, rebuilt: RebuiltIndex, segment: SegmentBatches
     ) -> None:
         name = file_name(base, INDEX)
@@ -302,7 +304,7 @@ class LogFiles:
     async def _load_state(self, end: int) -> LogState | None:
         """Return the state at `end`, or report its damage and return None."""
         name = file_name(end, STATE)
-        return await self._told(name, self._read_state(name, end))
+        return await self._read_or_report(name, self._read_state(name, end))
 
     async def _read_state(self, name: str, end: int) -> LogState | None:
         """Read a state file. Raises DamagedFile and OSError."""
@@ -315,38 +317,43 @@ class LogFiles:
             raise DamagedFile(name, f"ends at offset {found}")
         return state
 
-    def _go_on(self, batch: Batch) -> None:
-        fold = self._fold
-        if fold is not None and batch.header.term < fold.last_term:
-            fold = self._fold = None
-        if fold is not None:
-            fold.apply(batch.header)
+    def _apply(self, batch: Batch) -> None:
+        computed = self._computed
+        if computed is not None and batch.header.term < computed.last_term:
+            computed = self._computed = None
+        if computed is not None:
+            computed.apply(batch.header)
 
     async def _compare(self, end: int) -> None:
         """Compare the saved state at `end` with the computed one, and continue from it if they
         match.
         """
-        fold = self._fold
+        computed = self._computed
         saved = await self._load_state(end) if end in self._states else None
         if saved is None:
             return
         found = saved.freeze(end)
-        expected = fold.freeze(end) if fold is not None else None
-        if fold is not None and found is not None and expected is not None:
+        expected = computed.freeze(end) if computed is not None else None
+        if computed is not None and found is not None and expected is not None:
             self._states[end] = (
                 found.producers == expected.producers
                 and found.data_end == expected.data_end
-                and (saved.last_term == fold.last_term or 0 in {saved.last_term, fold.last_term})
+                and (
+                    saved.last_term == computed.last_term
+                    or 0 in {saved.last_term, computed.last_term}
+                )
             )
         if self._states[end]:
-            self._fold = saved
+            self._computed = saved
 
     # The report.
 
     def _log_path(self, name: str) -> str:
         return f"{self._directory}/{name}"
 
-    async def _told(self, name: str, reading: Coroutine[Any, Any, Result]) -> Result | None:
+    async def _read_or_report(
+        self, name: str, reading: Coroutine[Any, Any, Result]
+    ) -> Result | None:
         """Return the result of `reading`, or report the file's damage and return None."""
         try:
             return await reading

@@ -85,10 +85,10 @@ class Batches:
     async def init_producer(self) -> None:
         """Get a producer id. Call this before any other method."""
         method, request = LOG_SERVICE + "InitProducer", pb.InitProducerRequest()
-        told = await self._metadata.call_any(
+        response = await self._metadata.call_any(
             method, request, pb.InitProducerResponse, idempotent=True
         )
-        self._producer_id, self._epoch = told.producer_id, told.producer_epoch
+        self._producer_id, self._epoch = response.producer_id, response.producer_epoch
         self.cluster_id = self._metadata.connections.cluster_id
 
     async def topic(self, name: str) -> TopicView:

@@ -72,7 +72,7 @@ class LineSplitter(Input):
 
     def __init__(
         self,
-        tell: Callable[[str], None],
+        note: Callable[[str], None],
         *,
         encoding: str | None = None,
         windows: bool | None = None,
@@ -87,7 +87,7 @@ class LineSplitter(Input):
                 each newline ends a line, and blank lines are kept.
             raw: Whether to take the bytes as they are. It implies that `windows` is False.
         """
-        self._tell = tell
+        self._note = note
         self._text = None if raw else Utf8Blocks(encoding)
         self._checks_text = encoding is None and not raw
         self._checks_ends = not raw
@@ -150,7 +150,7 @@ class LineSplitter(Input):
             ends = (index for index, line in enumerate(lines) if line.endswith(b"\r"))
             if (index := next(ends, None)) is not None:
                 self._checks_ends = False
-                self._tell(
+                self._note(
                     rf"line {self._number + index + 1} ends with \r\n, and its \r is stored with it;"
                     r" a format that ends so, -f '%v\r\n', leaves it out; --raw says that it is right"
                 )
@@ -160,7 +160,7 @@ class LineSplitter(Input):
             except UnicodeDecodeError as error:
                 self._checks_text = False
                 number = self._number + joined.count(b"\n", 0, error.start) + 1
-                self._tell(
+                self._note(
                     f"line {number} is not UTF-8, and is stored as it is: --encoding windows-1252, or"
                     " whatever it is, makes it UTF-8; --raw says that this is right"
                 )
@@ -175,7 +175,7 @@ class LineSplitter(Input):
                 end -= 1
         self._blanks = lines[end:]
         if final and self._blanks:
-            self._tell("the blank lines at the end are no records; --raw makes them some")
+            self._note("the blank lines at the end are no records; --raw makes them some")
         return lines[:end]
 
 

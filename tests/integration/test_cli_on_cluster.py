@@ -311,7 +311,7 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("produce numbers -p 9", 2, "topic numbers has partitions 0 to 2, not 9"),
         ("produce numbers -k a --key-separator b", 2, "exclude each other"),
         ("produce numbers -H plain", 2, "--header 'plain' is not NAME=VALUE"),
-        ("produce numbers --file /nowhere", 2, "can not read /nowhere: No such file"),
+        ("produce numbers --file /nowhere", 2, "cannot read /nowhere: No such file"),
         ("produce numbers --compression lzma", 2, "'lzma' is not one of 'zstd', 'none'"),
         ("consume nobody --from start -e", 1, "there is no topic 'nobody'"),
         ("consume numbers -p 7", 2, "numbers has partitions 0 to 2, not 7"),
@@ -355,7 +355,11 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("cluster controllers 1 9", 1, "a node takes part once it was started with"),
         ("cluster rebalance --moves 0", 2, "'0' is not a whole number, 1 to 1000"),
         ("log dump /nowhere", 2, "/nowhere: No such file or directory"),
-        ("log verify /proc/self/fd", 2, "no data directory of a node, which has node.identity"),
+        (
+            "log verify /proc/self/fd",
+            2,
+            "not the data directory of a node, which has node.identity",
+        ),
         ("dev --nodes 0", 2, "'0' is not a whole number, 1 to 9"),
     ],
 )

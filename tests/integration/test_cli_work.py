@@ -223,7 +223,7 @@ def test_a_file_from_windows(shell: Shell, tmp_path: Path) -> None:
         shell.ok("topic", "create", topic)
         done = shell.run("produce", topic, "--file", str(file), *how)
         assert done.stderr.splitlines() == [
-            "note: the blank lines at the end are no records; --raw makes them some",
+            "note: skipped the trailing blank lines; use --raw to store them",
             "2 records are stored",
         ]
         read = shell.ok("consume", topic, "--from", "start", "-e", "-f", r"%k %v{json}\n")

@@ -197,7 +197,7 @@ def test_directories_of_another_kind_are_refused(tmp_path: Path) -> None:
     (tmp_path / "theirs" / "node-1" / "lock").symlink_to(
         "lock"
     )  # can not be opened, by root either
-    assert f"can not use the cluster in {tmp_path}/theirs: " in refused(tmp_path / "theirs", 1, 1)
+    assert f"cannot use the cluster in {tmp_path}/theirs: " in refused(tmp_path / "theirs", 1, 1)
 
 
 def test_a_second_cluster_on_the_same_ports_is_refused(tmp_path: Path) -> None:
@@ -266,4 +266,4 @@ def test_a_killed_secure_cluster_does_not_hinder_an_open_one(tmp_path, user):
         shell.create("t", "--bootstrap", f"127.0.0.1:{port}")
         process.terminate()
         process.wait(TIMEOUT_S)
-    assert "holds an open cluster" in refused(tmp_path / "open", port, None, "--secure")
+    assert "holds an unsecured cluster" in refused(tmp_path / "open", port, None, "--secure")

@@ -258,7 +258,7 @@ def test_of_a_long_log_the_last_whole_lines_are_kept(as_admin, monkeypatch):
         ("--log missing", "missing: No such file"),
         ("--log mine", "mine is not text"),
         ("--config mine", "mine is not TOML"),
-        ("--to missing/b.zip", "can not write missing/b.zip"),
+        ("--to missing/b.zip", "cannot write missing/b.zip"),
     ],
 )
 def test_a_bundle_that_is_refused_leaves_no_file(as_admin, options, words):

@@ -93,7 +93,7 @@ def test_a_stopped_export_resumes_with_each_record_once(shell, form):
     command = ("export", "orders", "--to", name, "--values", "json")
     full = run_after(shell, FULL_DISK, *command)
     assert full.returncode == 1
-    assert f"error: {name} can not be written" in full.stderr
+    assert f"error: {name} cannot be written" in full.stderr
     assert "the same command resumes it" in full.stderr
     for condition in ("len(calls) == 4", "len(calls) == 5", f"os.path.exists({name!r})"):
         assert files() == [f"{name}.streamlog-partial"]
@@ -244,7 +244,7 @@ def test_what_is_refused_leaves_nothing(shell, arguments, text):
 
 def test_topics_that_differ_in_case_only_are_not_mixed_up(shell, client, topic):
     client.admin().create_topic(topic.upper())
-    assert "can not tell" in shell.run("query", f'from "{topic}" a, "{topic.upper()}" b').stderr
+    assert "cannot tell" in shell.run("query", f'from "{topic}" a, "{topic.upper()}" b').stderr
 
 
 def test_without_the_extras(shell):

@@ -193,7 +193,7 @@ def test_topics_that_are_made_anew(user, after):
 
     user.create()
     after(Importer, "catch_up", make_anew)
-    user.refused("made anew at the source", "--follow")
+    user.refused("recreated at the source", "--follow")
     user.refused("from another cluster, or is made anew")
     assert user.values() == []
     user.admin.delete_topic(user.topic)

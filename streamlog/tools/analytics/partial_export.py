@@ -144,11 +144,13 @@ def partial_export(
                         partial.folder.rmdir()
     except OSError as error:
         raise CommandFailed(
-            f"{destination} can not be written: {error.strerror or error}"
+            f"{destination} cannot be written: {error.strerror or error}"
         ) from error
     finally:
         if partial.checkpoint is not None:
-            note(f"{partial.folder} keeps what is done; the same command resumes it, {_START_OVER}")
+            note(
+                f"{partial.folder} keeps the unfinished export; the same command resumes it, {_START_OVER}"
+            )
 
 
 @contextmanager

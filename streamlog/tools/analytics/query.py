@@ -181,7 +181,7 @@ class _Query:
                 if taken[topic.lower()] != topic:
                     other = taken[topic.lower()]
                     self._source.reporter.note(
-                        f"{topic} is not listed: SQL can not tell it from {other}"
+                        f"{topic} is not listed: SQL cannot tell it from {other}"
                     )
                 continue
             taken[topic.lower()] = topic
@@ -229,7 +229,7 @@ class _Query:
         for name in re.findall(re.escape(topic), self._sql, re.IGNORECASE):
             if name in others:
                 raise CommandFailed(
-                    f"SQL can not tell {topic} from the topic {name}; name one of them only",
+                    f"SQL cannot tell {topic} from the topic {name}; name one of them only",
                     EXIT_USAGE,
                 )
 

@@ -131,7 +131,7 @@ def drop_old_cas(root: Path) -> list[Path]:
         for path in _leaves(root):
             ca = load_ca(root, KINDS[path.stem].ca)
             if not authority.issued_by(read_certificates(path)[0], ca.certificate):
-                raise _out_of_order(f"{path} is not of the new CA", "reissue")
+                raise _out_of_order(f"{path} is not signed by the new CA", "reissue")
         for path in root.glob("ca/*.old.crt"):
             path.unlink()
         return _write_bundles(root)
@@ -161,7 +161,7 @@ def _refuse_other_hosts(folder: Path, hosts: Sequence[str]) -> None:
     names = authority.names_of(read_certificates(folder / "server.crt")[0])
     if lacking := sorted(set(hosts) - {str(name.value) for name in names}):
         raise CommandFailed(
-            f"{folder} exists, and is not for {', '.join(lacking)}; remove it to have a new one made",
+            f"{folder} exists, but its certificate does not cover {', '.join(lacking)}; remove it to have a new one made",
             EXIT_USAGE,
         )
 
@@ -266,7 +266,7 @@ def _locked(root: Path, *, create: bool = False) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
             yield
     except OSError as error:
-        raise CommandFailed(f"can not use the directory {root}: {error.strerror}") from error
+        raise CommandFailed(f"cannot use the directory {root}: {error.strerror}") from error
 
 
 def _no_cas(root: Path) -> CommandFailed:

@@ -60,7 +60,7 @@ def write(path: Path, content: bytes, mode: int) -> None:
         finally:
             Path(temporary).unlink(missing_ok=True)
     except OSError as error:
-        raise CommandFailed(f"can not write {path}: {error.strerror}") from error
+        raise CommandFailed(f"cannot write {path}: {error.strerror}") from error
 
 
 def _read(path: Path) -> bytes:

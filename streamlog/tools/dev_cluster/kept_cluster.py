@@ -16,7 +16,7 @@ from streamlog.model.text import counted
 from streamlog.tools.reporting import Note
 
 IDENTITY: Final = "node.identity"
-OTHERWISE: Final = "for a new cluster take another directory"
+OTHERWISE: Final = "use another directory for a new cluster"
 
 
 def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None:
@@ -49,7 +49,7 @@ def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None
         )
     if count < newest:
         away = ", ".join(str(node) for node in nodes if node > count)
-        note(f"the cluster has {len(nodes)} nodes; it will miss {away}")
+        note(f"the cluster has {len(nodes)} nodes; these will not start: {away}")
     elif count > newest:
         note(
             f"the cluster had {counted(len(nodes), 'node')}, others join it; its topics stay"
@@ -68,7 +68,7 @@ def starts_secure(directory: Path, *, asked: bool) -> bool:
     closed = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
     if asked and not closed:
         raise CommandFailed(
-            f"{directory} holds an open cluster: leave --secure out; {OTHERWISE}", EXIT_USAGE
+            f"{directory} holds an unsecured cluster: leave --secure out; {OTHERWISE}", EXIT_USAGE
         )
     return closed
 
@@ -103,7 +103,7 @@ def _refuse_running(directory: Path, node: int) -> None:
             return
     except OSError as error:
         raise CommandFailed(
-            f"can not use the cluster in {directory}: {error.strerror} ({error.filename})",
+            f"cannot use the cluster in {directory}: {error.strerror} ({error.filename})",
             EXIT_USAGE,
         ) from error
     except CommandFailed as error:

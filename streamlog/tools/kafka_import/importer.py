@@ -148,8 +148,8 @@ class Importer:
         key = fetched.messages[-1].key() if fetched.messages else None
         if key and default_partitioner(key) % partitions != pair.partition:
             self._note(
-                f"{pair.topic}: keys are not placed by CRC-32. Kafka's producers go on as before;"
-                " native ones need their partitioner, which in Java is murmur2"
+                f"{pair.topic}: keys are not placed by CRC-32. Kafka's producers work as before;"
+                " native producers need the same partitioner, which in Java is murmur2"
             )
         await copy.copy(fetched.messages)
         copy.advance(fetched.end)
@@ -176,7 +176,7 @@ class Importer:
         """
         now = await self._source.topic(topic)
         if now.identity != self._plans[topic].origin.identity:
-            raise start_over(topic, f"{topic} is made anew at the source")
+            raise start_over(topic, f"{topic} was recreated at the source")
         return now.partitions
 
     async def _refresh(self) -> None:

@@ -130,7 +130,7 @@ class PartitionCopy:
         gone = f"offsets {self.position} to {start - 1} of {self._name}"
         if not self._tolerance.skip_deleted:
             raise CommandFailed(
-                f"the source deleted {gone} before they were copied; raise its retention, and go on"
+                f"the source deleted {gone} before they were copied; raise its retention, and continue"
                 " without them with --skip-deleted"
             )
         self._tolerance.note(f"skipped {gone}: the source deleted them")
@@ -146,7 +146,7 @@ class PartitionCopy:
         found = state if offset >= state.maps_from else await self.log.reaching(offset)
         if found is None or offset < found.maps_from:
             self._tolerance.note(
-                f"the oldest checkpoints of {self._name} are gone: a group that is so far behind"
+                f"the oldest checkpoints of {self._name} are gone: a consumer group that is this far behind"
                 " reads it from its start"
             )
             return 0
@@ -225,7 +225,7 @@ class PartitionCopy:
         if not self._tolerance.allow_mixed:
             raise CommandFailed(
                 f"somebody else wrote to {self._name} here, from offset {state.end} on, and the"
-                " source has more. --allow-mixed appends it behind those records, out of order"
+                " source has more. --allow-mixed appends it after those records, out of order"
             )
         first = state.end if state.foreign_from is None else state.foreign_from
         self._tolerance.note(
@@ -238,7 +238,7 @@ class PartitionCopy:
         which = f"offset {offset} of {self._name}"
         if not self._tolerance.skip_invalid:
             raise CommandFailed(
-                f"the record at {which} can not be stored here ({error}); --skip-invalid leaves"
+                f"the record at {which} cannot be stored here ({error}); --skip-invalid leaves"
                 " out such records, and names each"
             )
         self._tolerance.note(f"skipped {which}: {error}")

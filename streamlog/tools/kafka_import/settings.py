@@ -62,7 +62,7 @@ def carried(
                 refused.append(f"{name}={text}")
             else:
                 refused += [f"{name}={text}"] if is_ignored(name, text) else []
-    notes = [f"not carried: {' '.join(refused)}"] if refused else []
+    notes = [f"settings not copied: {' '.join(refused)}"] if refused else []
     policy = values.get("cleanup.policy", "delete")
     endless = []
     if policy != "delete":

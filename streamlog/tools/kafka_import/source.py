@@ -104,7 +104,7 @@ class Source:
     def trouble(self) -> str | None:
         """Return a message about the oldest call that has waited for more than a second, or None."""
         if self._calls and time.monotonic() - self._calls[0][0] > 1:
-            return f"Kafka at {self.addresses} does not tell {self._calls[0][1]}"
+            return f"Kafka at {self.addresses} has not returned {self._calls[0][1]}"
         return None
 
     async def connect(self) -> None:
@@ -261,7 +261,7 @@ class Source:
             self._calls.remove(entry)
 
     def _failure(self, what: str, error: KafkaError) -> CommandFailed:
-        message = f"Kafka at {self.addresses} does not give {what}: {error.str()}"
+        message = f"Kafka at {self.addresses} did not return {what}: {error.str()}"
         if "AUTHORIZATION" in error.name():
             message += "; the user needs Read and DescribeConfigs on topics, Describe on groups"
         return CommandFailed(message)

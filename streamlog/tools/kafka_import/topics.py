@@ -38,7 +38,7 @@ def pairs_of(topic: str, partitions: int) -> list[TopicPartition]:
 def start_over(topic: str, why: str) -> CommandFailed:
     """Return the error for an import that cannot continue, with the command that resets it."""
     both = f"{topic} {checkpoint_topic(topic)}"
-    return CommandFailed(f"{why}; to import it anew: streamlog topic delete {both}")
+    return CommandFailed(f"{why}; to import it again: streamlog topic delete {both}")
 
 
 async def plan_topic(
@@ -55,12 +55,12 @@ async def plan_topic(
     for checkpoint in last.values():
         if copy is None or checkpoint.topic_id != copy.topic_id:
             raise CommandFailed(
-                f"{name} was deleted here since its import began; to import it anew:"
+                f"{name} was deleted here since its import began; to import it again:"
                 f" streamlog topic delete {checkpoint_topic(name)}"
             )
         if checkpoint.source_identity != origin.identity:
             raise start_over(
-                name, f"{name} was imported from another cluster, or is made anew at the source"
+                name, f"{name} was imported from another cluster, or was recreated at the source"
             )
     if copy is None:
         copy = await here.admin.create_topic(
@@ -115,7 +115,7 @@ async def _check_unused(here: Destination, copy: TopicDescription, origin: Sourc
     remedy = f"if it is not needed: streamlog topic delete {name}"
     first = await here.admin.list_offsets(pairs_of(name, partitions), 0)
     if any(at.timestamp_ms is not None for at in first.values()):
-        raise CommandFailed(f"{name} has records here, and no import to go on with; {remedy}")
+        raise CommandFailed(f"{name} has records here, and no import to resume; {remedy}")
     if partitions > origin.partitions:
         raise CommandFailed(
             f"{name} has {partitions} partitions here and {origin.partitions} at the source, so"

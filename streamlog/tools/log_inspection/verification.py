@@ -59,7 +59,7 @@ class Verification:
         if not nodes and not logs:
             expected = ", ".join((*FILES, *(f"{name}/" for name in DIRECTORIES)))
             raise CommandFailed(
-                f"{path} is no data directory of a node, which has {expected}; and it holds no "
+                f"{path} is not the data directory of a node, which has {expected}; and it holds no "
                 "segment files (*.segment)",
                 EXIT_USAGE,
             )

@@ -44,7 +44,7 @@ def open_input(file: Path | None) -> int:
             raise CommandFailed(f"{file} is a directory", EXIT_USAGE)
         return os.open(file, os.O_RDONLY)
     except OSError as error:
-        raise CommandFailed(f"can not read {file}: {error.strerror}", EXIT_USAGE) from error
+        raise CommandFailed(f"cannot read {file}: {error.strerror}", EXIT_USAGE) from error
 
 
 class Input(ABC):
@@ -152,7 +152,7 @@ class LineSplitter(Input):
                 self._checks_ends = False
                 self._note(
                     rf"line {self._number + index + 1} ends with \r\n, and its \r is stored with it;"
-                    r" a format that ends so, -f '%v\r\n', leaves it out; --raw says that it is right"
+                    r" a format such as -f '%v\r\n', leaves it out, and --raw hides this note"
                 )
         if self._checks_text and not joined.isascii():
             try:
@@ -162,7 +162,7 @@ class LineSplitter(Input):
                 number = self._number + joined.count(b"\n", 0, error.start) + 1
                 self._note(
                     f"line {number} is not UTF-8, and is stored as it is: --encoding windows-1252, or"
-                    " whatever it is, makes it UTF-8; --raw says that this is right"
+                    " the file's real encoding, converts it, and --raw hides this note"
                 )
 
     def _without_blanks(self, lines: list[bytes], *, final: bool) -> list[bytes]:
@@ -175,7 +175,7 @@ class LineSplitter(Input):
                 end -= 1
         self._blanks = lines[end:]
         if final and self._blanks:
-            self._note("the blank lines at the end are no records; --raw makes them some")
+            self._note("skipped the trailing blank lines; use --raw to store them")
         return lines[:end]
 
 
@@ -207,7 +207,7 @@ async def read_lines(descriptor: int, splitter: Input) -> AsyncIterator[list[byt
     while block:
         block = await blocks.get()
         if isinstance(block, OSError):
-            raise LineUnreadable(f"the input can not be read: {block.strerror}")
+            raise LineUnreadable(f"the input cannot be read: {block.strerror}")
         room.release()
         if lines := splitter.feed(block):
             yield lines

@@ -92,7 +92,7 @@ class Utf8Blocks:
             return text.encode()
         except UnicodeEncodeError as error:
             self.error = (
-                f"its byte 0x{ord(text[error.start]) - _MARKER:02x} is no {self._encoding}:"
+                f"its byte 0x{ord(text[error.start]) - _MARKER:02x} is not valid in {self._encoding}:"
                 " --encoding names another one, --raw stores the bytes as they are"
             )
             return text[: error.start].encode()

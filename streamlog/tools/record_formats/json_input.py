@@ -181,13 +181,13 @@ class JsonInput(Input):
             line = f"line {error.lineno} of the object, " if "\n" in text else ""
             advice = json_advice(text[error.pos : error.pos + 80])
             raise LineUnreadable(
-                f"it is no JSON: {error.msg.removesuffix(' at')} at {line}column {error.colno}"
+                f"it is not JSON: {error.msg.removesuffix(' at')} at {line}column {error.colno}"
                 + (advice or "; -f json reads one object per line, or an array of objects")
             ) from None
         except (ValueError, RecursionError) as error:
-            raise LineUnreadable(f"it is no JSON: {error}") from None
+            raise LineUnreadable(f"it is not JSON: {error}") from None
         if not isinstance(content, dict):
-            raise LineUnreadable("it is no JSON object")
+            raise LineUnreadable("it is not a JSON object")
         return content
 
     def _record(self, content: dict[str, Any]) -> ParsedRecord:

@@ -83,7 +83,7 @@ def record_of_json(content: dict[str, Any]) -> ParsedRecord:
 def _list_of(content: dict[str, Any], field: str) -> list[Any]:
     given = content.get(field) or []
     if not isinstance(given, list):
-        raise LineUnreadable(f'its "{field}" is no list')
+        raise LineUnreadable(f'its "{field}" is not a list')
     return given
 
 
@@ -91,7 +91,7 @@ def _time_of(content: dict[str, Any], field: str) -> int | None:
     time_ms = content.get(field)
     if time_ms is None or (isinstance(time_ms, int) and not isinstance(time_ms, bool)):
         return time_ms
-    raise LineUnreadable(f'its "{field}" is no whole number')
+    raise LineUnreadable(f'its "{field}" is not a whole number')
 
 
 def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
@@ -107,7 +107,7 @@ def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
         try:
             return base64.b64decode(value, validate=True)
         except ValueError:
-            raise LineUnreadable(f'its "{field}" is no base64') from None
+            raise LineUnreadable(f'its "{field}" is not base64') from None
     try:
         return value.encode(errors=errors)
     except UnicodeEncodeError:

@@ -145,17 +145,22 @@ def _checked(template: str) -> list[Piece]:
     wrong = ""
     for before, piece in zip([None, *pieces], pieces, strict=False):
         if isinstance(piece, Literal):
-            wrong = wrong or ("records are lines: \\n is at its end only" * (b"\n" in piece.text))
+            wrong = wrong or (
+                "each line is one record, so \\n may only be at the end" * (b"\n" in piece.text)
+            )
         elif isinstance(before, Field):
-            wrong = wrong or f"nothing stands between {before} and {piece}"
+            wrong = wrong or f"there must be a separator between {before} and {piece}"
         elif piece.letter == "h" and not piece.argument:
             wrong = wrong or "%h needs the header's name: %h{NAME}"
         elif piece.letter in "kv" and piece.argument not in {None, *_ENCODED}:
-            wrong = wrong or f"{piece} is none of hex, base64"
+            wrong = wrong or f"{piece} must use hex or base64"
     named = [str(piece) for piece in pieces if isinstance(piece, Field)]
     letters = [name[:2] if name[1] in "kv" else name for name in named]
     if not named:
-        wrong = wrong or "it has no field"
+        wrong = (
+            wrong
+            or "it has no field; give a format's name, such as json, or a template such as '%k=%v'"
+        )
     if len(set(letters)) < len(letters):
         wrong = wrong or "a field occurs twice"
     if wrong:
@@ -184,5 +189,5 @@ def _decode(text: bytes, field: Field) -> bytes:
         return base64.b64decode(text, validate=True) if field.argument == "base64" else text
     except ValueError:
         raise LineUnreadable(
-            f"its {LETTERS[field.letter].partition(';')[0]} is no {field.argument}"
+            f"its {LETTERS[field.letter].partition(';')[0]} is not {field.argument}"
         ) from None

@@ -167,10 +167,10 @@ def test_no_certificate_outlives_its_ca():
             (f"init certs --node 2={host}", "not a DNS name")
             for host in ("a:9092", "0.0.0.0", "10.0.0.256", "a,", "bücher.test", "a,3=b")
         ),
-        ("init certs --node 2=a --node 1=other", "is not for other"),
+        ("init certs --node 2=a --node 1=other", "does not cover other"),
         ("init certs --client ../ann", "1 to 64"),
         (f"init certs --client {'a' * 65}", "1 to 64"),
-        ("init certs/ca.crt --client bob", "can not use the directory"),
+        ("init certs/ca.crt --client bob", "cannot use the directory"),
         ("init certs/node-1 --client bob", "there is no certs/node-1/ca"),
         ("renew certs/node-1", "there is no certs/node-1/ca"),
         ("show nowhere", "no certificates"),

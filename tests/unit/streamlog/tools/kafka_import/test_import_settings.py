@@ -20,7 +20,9 @@ def test_retention_does_not_stand_in_for_compaction(policy, limits):
 def test_what_is_not_carried_is_named():
     values = {"compression.type": "lz4", "max.message.bytes": "99000000", "vendor.default": "1"}
     settings = carried(values, ["compression.type"], {}, {}, 3)
-    assert settings.notes[0] == "not carried: compression.type=lz4 max.message.bytes=99000000"
+    assert (
+        settings.notes[0] == "settings not copied: compression.type=lz4 max.message.bytes=99000000"
+    )
     assert settings.final["max.batch.bytes"] == "16777216"
 
 

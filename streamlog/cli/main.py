@@ -125,7 +125,7 @@ def _command_for(words: Sequence[str]) -> Callable[..., Any]:
 def _drop_unused_options(application: typer.Typer, words: Sequence[str]) -> None:
     """Reduce the commands that `words` do not name to what help and suggestions show of them.
 
-    Typer builds a validator for each option, which takes longer than importing the commands.
+    Typer would otherwise analyse every option of every loaded command at each start.
     """
     for command in application.registered_commands:
         if command.name and command.name not in words:

@@ -1,14 +1,14 @@
-"""Coordinators: replicated state machines that answer for keys, each on a partition of an internal topic.
+"""Runs a feature's replicated state machine on each partition of an internal topic.
 
-Consumer groups are the first of them (`streamlog.groups`): a group is a key of `__consumer_offsets`.
+Each key, such as the name of a consumer group or a queue, belongs to one partition. The leader of
+that partition is the key's coordinator.
 
-| module | does |
-|---|---|
-| `internal_topic` | makes the topic when it is first needed, and says which partition has a key |
-| `coordinator` | one replica of such a partition; while it leads, the coordinator of the partition's keys |
-| `coordinators` | all coordinators of a topic that a node has |
+- `internal_topic` creates the topic on first use, and maps keys to partitions.
+- `coordinator` replays one partition, and coordinates its keys while it leads.
+- `coordinators` starts and stops all coordinators of a topic on one node.
+- `routing` finds a key's coordinator on this node, or redirects the client.
+- `forwarding` sends a client's call to the coordinator, on whichever node it runs.
 
-A new kind brings a pure state machine (`replication.runtime.machine.StateMachine`), a subclass of
-`Coordinator` with its commands, and one of `Coordinators` that makes them; `streamlog.coordinators.routing`
-brings calls to the node that leads.
+A new feature supplies a pure `replication.runtime.machine.StateMachine`, a subclass of
+`Coordinator` with its commands, and a subclass of `Coordinators` that creates those.
 """

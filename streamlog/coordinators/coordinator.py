@@ -1,11 +1,12 @@
-"""One replica of a partition of an internal topic, and while it leads, the coordinator of its keys.
+"""A replica of an internal topic's partition, which coordinates its keys while it leads.
 
-Every replica replays the log. When this one leads and has applied all that was committed before its
-term, it begins to coordinate (`begin`), and throws what it kept for that away when it leads no more.
-Commands go through the runtime, which answers when all they saw is committed; questions go through a
-read barrier, so that a coordinator that was deposed and does not know it answers nobody.
+Every replica replays the log. A leader begins to coordinate once it has applied everything that was
+committed before its term, and discards its leader state when it steps down.
 
-Invariant: `_lead` exists only in a term in which this replica leads.
+A command is answered only when everything that it depends on is committed. A query passes a read
+barrier, so a deposed coordinator that has not noticed its deposition answers nobody.
+
+Invariant: `_lead` exists only during a term in which this replica leads.
 """
 
 from __future__ import annotations
@@ -30,18 +31,18 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 LEAD_RETRY_MS: Final = 100
-"""Until a new leader asks again for what was committed before it."""
+"""How long a new leader waits before it retries its first read barrier."""
 
 
 class Leading(Protocol):
-    """What a leader knows beside the log, for one term: timers, streams."""
+    """The state that a leader keeps in memory for one term, such as timers and streams."""
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
-        """Work that runs for as long as this node leads."""
+        """Return the background tasks that run for as long as this node leads."""
         ...
 
     def end(self, reason: Exception) -> None:
-        """This node leads no more."""
+        """Release everything, because this node no longer leads."""
         ...
 
 
@@ -53,8 +54,11 @@ Answer = TypeVar("Answer")
 
 
 class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
-    """The keys of one partition. Calls raise what the state machine refuses with, ReplicationError
-    (NotLeader), and StreamlogError(LEADER_NOT_AVAILABLE) while a new leader begins."""
+    """The base class of a coordinator, which serves the keys of one partition.
+
+    Calls raise the state machine's errors, or a ReplicationError such as NotLeader. While a new
+    leader is starting, they raise StreamlogError(LEADER_NOT_AVAILABLE).
+    """
 
     def __init__(
         self,
@@ -72,7 +76,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
             codec,
             clock,
             limits=RuntimeLimits(
-                parked_batches=1,  # Group commit: what comes meanwhile shares the next entry.
+                parked_batches=1,  # Commands that arrive during a commit share the next entry.
                 snapshot_bytes=settings.now.snapshot_bytes,
                 snapshot_records=settings.now.snapshot_records,
             ),
@@ -84,61 +88,64 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         self._lead_term = Term(0)
         self._duties: list[Task[None]] = []
 
-    # What each kind of coordinator says.
+    # Methods that each subclass implements.
 
     @abstractmethod
     def begin(self) -> LeadingT:
-        """This replica leads, and has applied all that was committed before its term."""
+        """Create the leader state. Everything committed before this term has been applied."""
 
     @abstractmethod
     def follow(self, leading: LeadingT, records: Sequence[RecordT], state: StateT) -> None:
-        """While it leads, these committed records led to `state`."""
+        """Update the leader state for newly committed records, which produced `state`."""
 
     @abstractmethod
     def machine_failed(self, failure: StateMachineFailed) -> None:
-        """The log can not be replayed here any more."""
+        """Report that this replica can no longer replay the log."""
 
     @abstractmethod
     def task_failed(self, error: BaseException) -> None:
-        """A duty ended by a defect."""
+        """Report an unexpected exception in a background task."""
 
-    # For all of them.
+    # Methods that all coordinators share.
 
     async def start(self) -> None:
-        """Replay, follow, and lead when it is this replica's turn. Raises StateMachineFailed."""
+        """Replay the log, and coordinate whenever this replica leads. Raises StateMachineFailed."""
         await self._runtime.start()
         self.group.add_observer(self)
         if self.group.established:
             self.leadership_established(self.group.term)
 
     async def stop(self) -> None:
-        """End what leading began, follow no more."""
+        """Stop coordinating and stop replaying the log."""
         self._step_down()
         await self._tasks.stop()
         await self._runtime.stop()
 
     @property
     def leads(self) -> bool:
-        """It coordinates its keys now."""
+        """Whether this replica is coordinating its keys now."""
         return self._lead is not None
 
     @property
     def term(self) -> Term:
-        """Of the replica."""
+        """The replica's current Raft term."""
         return self.group.term
 
     @property
     def state(self) -> StateT:
-        """What is committed, as this replica has replayed it."""
+        """The committed state, as far as this replica has replayed it."""
         return self._runtime.state
 
     @property
     def applied(self) -> Offset:
-        """Everything below this offset is in `state`."""
+        """The exclusive end of the entries that `state` includes."""
         return self._runtime.applied
 
     def leading(self) -> LeadingT:
-        """Raises NotLeader, or LEADER_NOT_AVAILABLE while a new leader begins."""
+        """Return the leader state.
+
+        Raises NotLeader, or LEADER_NOT_AVAILABLE while a new leader is starting.
+        """
         if self._lead is not None:
             return self._lead
         if self._runtime.failure is not None:
@@ -152,17 +159,17 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         )
 
     async def execute(self, command: CommandT) -> object:
-        """Decide on a command; its response, when all it saw and did is committed."""
+        """Run a command, and return its response once everything it read and wrote is committed."""
         self.leading()
         return await self._runtime.execute(command, self._timeout_ms())
 
     async def read(self, function: Callable[[StateT], Answer]) -> Answer:
-        """Evaluate a function on a state that holds all that was committed before the call."""
+        """Evaluate a function on a state that includes everything committed before the call."""
         self.leading()
         return await self._runtime.read(function, self._timeout_ms())
 
     def not_leader(self) -> NotLeader:
-        """With the leader, as far as it is known."""
+        """Return a NotLeader error that names the leader, if it is known."""
         return NotLeader(self.group.creation.group_id, self.group.term, self.group.leader)
 
     # AppliedListener.
@@ -200,7 +207,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
     # Leading.
 
     async def _begin(self, term: Term) -> None:
-        """Coordinate, as soon as all that was committed before this term is applied."""
+        """Start coordinating once everything committed before this term is applied."""
         while self._leads_in(term):
             try:
                 await self._runtime.read(lambda _: None, self._timeout_ms())

@@ -1,7 +1,7 @@
-"""The coordinators of an internal topic on a node: one for each replica of its partitions here.
+"""Runs one coordinator for each replica of an internal topic that this node holds.
 
-A coordinator starts when its replica appears and stops when it goes. A replica that can not be
-replayed has no coordinator that answers; the other nodes' may lead.
+A coordinator starts when its replica appears, and stops when the replica is removed. If a replica
+cannot be replayed, its coordinator answers nothing, but another node's coordinator may lead.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CoordinatorT = TypeVar("CoordinatorT", bound=Coordinator[Any, Any, Any, Any])
 
 
 class Coordinators(ABC, Generic[CoordinatorT]):
-    """Makes, starts and stops them. All calls are made on the node's event loop."""
+    """Creates, starts and stops the coordinators of one topic, on the node's event loop."""
 
     def __init__(self, topic: InternalTopic, cluster: Cluster, group_host: GroupHost) -> None:
         self.topic = topic
@@ -35,30 +35,30 @@ class Coordinators(ABC, Generic[CoordinatorT]):
 
     @abstractmethod
     def make(self, group: ReplicatedGroup) -> CoordinatorT:
-        """A coordinator on this replica; it is not started yet."""
+        """Create a coordinator for this replica, without starting it."""
 
     @abstractmethod
     def failed(self, error: BaseException) -> None:
-        """A coordinator did not start (ReplicationError), or a task ended by a defect."""
+        """Report a coordinator that did not start (ReplicationError), or a task that crashed."""
 
     async def start(self) -> None:
-        """Follow the replicas on this node; the node knows its metadata already."""
+        """Start tracking this node's replicas. The node must know its metadata."""
         self._cluster.on_replicas_changed(self._replicas_changed.set)
         self._replicas_changed.set()
         self._tasks.start(self._follow_replicas(), f"coordinators of {self.topic.name}")
 
     async def stop(self) -> None:
-        """Stop all coordinators; their streams end."""
+        """Stop all coordinators, which ends their streams."""
         await self._tasks.stop()
         for group_id in list(self._coordinators):
             await self._stop(group_id)
 
     def coordinator(self, group_id: GroupId) -> CoordinatorT | None:
-        """Of a partition with a replica on this node."""
+        """Return the coordinator of a partition, or None if this node has none."""
         return self._coordinators.get(group_id)
 
     def coordinators(self) -> list[CoordinatorT]:
-        """All on this node, by group id."""
+        """Return all coordinators on this node, sorted by Raft group id."""
         return [self._coordinators[group_id] for group_id in sorted(self._coordinators)]
 
     async def _follow_replicas(self) -> None:
@@ -77,7 +77,7 @@ class Coordinators(ABC, Generic[CoordinatorT]):
             for group_id, group in held.items():
                 if group_id not in self._coordinators:
                     made = self._coordinators[group_id] = self.make(group)
-                    # Beside the others: one that waits for a copy of its log takes long.
+                    # Start concurrently, because one may wait long for a copy of its log.
                     self._starting[group_id] = self._tasks.start(
                         self._start(made), "start of a coordinator"
                     )

@@ -1,4 +1,4 @@
-"""Brings a client's call from the node that took it to a coordinator."""
+"""Forwards a client's call from the node that received it to a coordinator."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from streamlog.queues.v1.owner_pb2 import Owner
 
 TRIES: Final = 100
 RETRY_S: Final = 0.05
-"""While a coordinator is elected."""
+"""The pause between attempts while a coordinator is being elected."""
 
 
 class Forwarding(Generic[CoordinatorT]):
-    """The base of a service whose calls the coordinators of one internal topic answer."""
+    """The base class of a service whose calls are answered by one topic's coordinators."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Forwarding(Generic[CoordinatorT]):
         calls: LeaderCalls,
         coordinators: Coordinators[CoordinatorT],
     ) -> None:
-        """`what` they coordinate, for errors."""
+        """Name the feature in `what`, which appears in error messages."""
         self._what, self._view = what, view
         self._calls, self._coordinators = calls, coordinators
 

@@ -1,8 +1,9 @@
-"""An internal topic, whose partitions are the logs of coordinators: each key has one of them.
+"""Creates an internal topic, whose partitions are the logs of coordinators.
 
-Whichever node is asked first makes the topic; of several that do so at once one succeeds, and the
-others take what it made. Its partitions never change in number: that would move keys away from their
-state. Its segments are as small as the snapshots that free them, and no age or size deletes them.
+The first node that needs the topic creates it. If several try at once, one succeeds and the others
+use its result. The number of partitions never changes, because that would separate keys from their
+state. Only snapshots delete segments, so the segment size follows the snapshot interval, and
+retention by age or size is off.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ SEGMENT_BYTES_MIN = 16 << 10
 
 
 def partition_of(key: str, partition_count: int) -> int:
-    """Number of the partition that has the key."""
+    """Return the number of the partition that the key belongs to."""
     return zlib.crc32(key.encode()) % partition_count
 
 
 class InternalTopic:
-    """Finds or makes the topic."""
+    """Finds an internal topic, and creates it on first use."""
 
     def __init__(
         self,
@@ -36,22 +37,24 @@ class InternalTopic:
         cluster: Cluster,
         size_of: Callable[[NodeConfig], tuple[int, int]],
     ) -> None:
-        """`size_of`: partitions and replicas by the settings of the node that makes it; with fewer
-        nodes there are as many replicas as nodes."""
+        """Take `size_of`, which returns the numbers of partitions and replicas to create.
+
+        The settings of the creating node apply. Replicas are limited to the number of nodes.
+        """
         self.name = name
         self._settings, self._cluster, self._size_of = settings, cluster, size_of
         self._making = asyncio.Lock()
 
     @property
     def known(self) -> Topic | None:
-        """The topic, if this node has heard of it."""
+        """The topic, or None if this node's metadata does not have it."""
         return self._cluster.view.topic(self.name)
 
     async def ensured(self) -> Topic:
-        """The topic, made if need be.
+        """Return the topic, creating it if necessary.
 
-        Raises StreamlogError: METADATA_UNAVAILABLE (also while too few nodes are there),
-        METADATA_OUTCOME_UNKNOWN.
+        Raises StreamlogError with METADATA_OUTCOME_UNKNOWN or METADATA_UNAVAILABLE. The latter also
+        means that there are too few nodes.
         """
         topic = self.known
         if topic is not None:

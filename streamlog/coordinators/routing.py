@@ -1,4 +1,4 @@
-"""Finds the coordinator of a key, or says exactly why it is not to be had here."""
+"""Finds a key's coordinator on this node, or raises an error that says where to go instead."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ AnswerT = TypeVar("AnswerT")
 
 @dataclass(frozen=True, slots=True)
 class Coordination(Generic[CoordinatorT]):
-    """A key's coordinator, and the partition whose leader it is."""
+    """A key's coordinator, together with the partition that it leads."""
 
     coordinator: CoordinatorT
     partition: Partition
 
 
 class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
-    """The coordinators of one internal topic that are on this node, by key."""
+    """Routes calls by key to this node's coordinators of one internal topic."""
 
     def __init__(
         self,
@@ -36,13 +36,16 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
         kind: str,
         check_key: Callable[[str], None],
     ) -> None:
-        """`kind`: what a key names, for people. `check_key` raises for one that can be none."""
+        """Take `kind`, the noun for a key in messages, and `check_key`, which validates a key."""
         self._coordinators, self._partitions = coordinators, partitions
         self._kind, self._check_key = kind, check_key
 
     async def place_of(self, key: str) -> tuple[int, int, int]:
-        """Topic id, number and group id of the partition that has the key; makes the topic if need
-        be. Raises StreamlogError: as `check_key`, METADATA_*."""
+        """Return the topic id, partition number and Raft group id that the key belongs to.
+
+        Creates the topic if necessary. Raises StreamlogError for an invalid key, or with a
+        METADATA_* reason.
+        """
         try:
             self._check_key(key)
         except Exception as error:
@@ -52,8 +55,10 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
         return topic.topic_id, number, topic.partitions[number].group_id
 
     async def of(self, key: str) -> Coordination[CoordinatorT]:
-        """The coordinator, if this node leads. Raises NOT_LEADER (with the leader's address),
-        LEADER_NOT_AVAILABLE, and as `place_of`."""
+        """Return the key's coordinator, which must be on this node.
+
+        Raises NOT_LEADER with the leader's address, LEADER_NOT_AVAILABLE, or as `place_of` does.
+        """
         topic_id, number, _ = await self.place_of(key)
         partition = self._partitions.at(self.listener).find_leader(topic_id, number)
         coordinator = self._coordinators.coordinator(partition.group.creation.group_id)
@@ -66,7 +71,7 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
         return Coordination(coordinator, partition)
 
     async def call(self, key: str, work: Callable[[CoordinatorT], Awaitable[AnswerT]]) -> AnswerT:
-        """Ask the coordinator. Raises StreamlogError."""
+        """Run `work` on the key's coordinator. Raises StreamlogError."""
         found = await self.of(key)
         try:
             return await work(found.coordinator)
@@ -74,7 +79,7 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
             raise self.explain(found, error) from error
 
     def explain(self, found: Coordination[CoordinatorT], error: Exception) -> StreamlogError:
-        """An error of a coordinator as its clients should see it."""
+        """Translate a coordinator's exception into the error that its client receives."""
         if isinstance(error, ReplicationError):
             return self._partitions.at(self.listener).explain(found.partition, error)
         return to_streamlog_error(error)

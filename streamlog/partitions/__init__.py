@@ -1,5 +1,13 @@
-"""Appending to and reading from the partitions on this node, for every protocol.
+"""The data plane, which appends to and reads from this node's partitions for every protocol.
 
-`partition` is the only way into a partition's log, and `partitions` finds it for a request.
-Retention, reading from followers and calls to a partition's leader are here, too.
+- `data_plane` composes the modules below, and `counters` counts their traffic.
+- `partition` is the only way into a partition's log, and `partitions` finds it for a request.
+- `append` is the one append path. It uses `compression`, `timestamps` and `deduplication`, whose
+  index is in `record_ids`.
+- `conversion` converts batches between the native format and Kafka's.
+- `fetch_pace` slows readers that are catching up, in favour of appends.
+- `offsets` looks up offsets, and `per_partition` runs requests about many partitions.
+- `racks` redirects readers to followers, which learn their leader's position from `watermarks`.
+- `leaders` finds the leader to report to clients, and `leader_calls` calls it.
+- `retention` deletes old segments.
 """

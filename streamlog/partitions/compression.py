@@ -1,8 +1,8 @@
-"""How a topic's batches are stored: as they came, compressed by the leader, or plain.
+"""Applies a topic's `compression.type`, which keeps, compresses or decompresses each batch.
 
-One C call a batch, on the event loop: at the levels allowed it costs about as much as the check
-of the same batch (a few ms a MiB at most). The producer's checksum covers the compressed bytes, so
-a batch that is stored in another form gets a new one. Kafka's batches are recoded off the loop.
+Recoding is one C call per batch, on the event loop. At the allowed levels it costs about as much as
+validating the batch, which is at most a few ms per MiB. Kafka's batches are recoded off the loop.
+The producer's checksum covers the compressed bytes, so a recoded batch gets a new one.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ _CODEC_MASK: Final = 0xF << CODEC_SHIFT
 
 
 class BatchRecoder:
-    """Brings validated batches into the form their topic asks for; keeps its C contexts."""
+    """Recodes validated batches as their topic requires, and reuses its zstd contexts."""
 
     def __init__(self) -> None:
         self._compressors: dict[int, zstandard.ZstdCompressor] = {}
         self._decompressor = new_decompressor()
 
     def recode(self, draft: BatchDraft, config: TopicConfig) -> BatchDraft:
-        """The batch as it is to be stored; the same object when nothing changes.
+        """Return the batch to store, which is the same object if nothing changes.
 
-        Raises StreamlogError(BATCH_TOO_LARGE) when the plain form exceeds `max.batch.bytes`.
+        Raises StreamlogError(BATCH_TOO_LARGE) if the decompressed batch exceeds `max.batch.bytes`.
         """
         codec = draft.codec
         if config.compression_type == "zstd" and codec == CODEC_NONE:

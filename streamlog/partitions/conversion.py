@@ -1,11 +1,11 @@
-"""Stored batches in the format that a reader knows: converted off the event loop, and remembered.
+"""Converts stored batches to the reader's format, off the event loop, and caches the results.
 
-A Kafka batch becomes as many native ones as their limits ask for, compressed with zstd if it was
-compressed. A native batch becomes one Kafka batch, uncompressed: not every client has zstd. Offsets,
-timestamps and content stay; the producer's identity is left out.
+A Kafka batch becomes as many native batches as their limits require. They are compressed with zstd
+if the original was compressed. A native batch becomes one uncompressed Kafka batch, because not
+every client supports zstd. Offsets, timestamps and content are kept, but the producer id is not.
 
-Invariant: one conversion runs at a time. That bounds their memory, and readers who want the same
-batch at the same moment have it converted once.
+Invariant: only one conversion runs at a time. That bounds memory, and a batch that several readers
+want at once is converted only once.
 """
 
 from __future__ import annotations
@@ -39,26 +39,27 @@ CACHE_BYTES: Final = 32 * 1024 * 1024
 """The newest conversion is kept even when it is larger."""
 ENTRY_OVERHEAD_BYTES: Final = 700
 BATCHES_MAX: Final = 512
-"""Of one call."""
+"""The maximum number of stored batches that one call handles."""
 
 
 class Conversions:
-    """Of one node."""
+    """Runs a node's batch conversions, and caches the most recently used results."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
         self._turn = asyncio.Lock()
         self._cache: OrderedDict[BatchHeader, list[bytes]] = OrderedDict()
-        """Least recently used first. A header names its log, offset and term."""
+        """The converted frames, least recently used first. A header has the log, offset and term.
+        """
         self.cached_bytes = 0
 
     async def frames_in(
         self, version: int, stored: bytes, offset: int, max_bytes: int
     ) -> list[bytes]:
-        """The first frames of a run, in a format; control batches stay as they are.
+        """Return the first frames of `stored` in the format `version`.
 
-        They begin with the one that holds `offset`, and have at most `max_bytes`, unless that one has
-        more. Raises CORRUPT_LOG.
+        The first frame contains `offset`. The total is at most `max_bytes`, unless the first frame
+        alone is larger. Control batches are returned unchanged. Raises CORRUPT_LOG.
         """
         found: dict[BatchHeader, list[bytes]] = {}
         missing: dict[BatchHeader, bytes] = {}
@@ -111,7 +112,7 @@ def _cost(frames: list[bytes]) -> int:
 
 
 def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
-    """The frames of a data batch in the other format. Raises CORRUPT_LOG."""
+    """Return the frames of a data batch in the other format. Raises CORRUPT_LOG."""
     frames, base = [], header.base_offset
     other = _to_native if header.version == KAFKA_FORMAT_VERSION else _to_kafka
     try:

@@ -1,8 +1,10 @@
-"""What the broker counts for operators: plain numbers, once a batch or a response.
+"""Counts a node's traffic for its metrics, once per batch or response.
 
-Whoever composes the node makes the counters and reads them at a scrape; the broker only adds.
-Nothing is kept by client. Invariant: `topics` holds ids of topics that exist or existed; `prune`
-removes the others, so that it does not grow with every topic that ever was.
+The `node` package creates the counters and reads them at each scrape. The data plane only adds to
+them. Nothing is counted per client.
+
+Invariant: `topics` has only ids of topics that exist or once existed. `prune` removes the deleted
+ones, so the counters do not grow with every topic that was ever created.
 """
 
 from __future__ import annotations
@@ -15,22 +17,22 @@ from streamlog.model.histogram import Histogram
 
 @dataclass(slots=True)
 class TopicCounters:
-    """Of one topic, on this node."""
+    """The traffic of one topic on this node."""
 
     produced_batches: int = 0
-    """Stored and acknowledged; repetitions that were recognised are not."""
+    """The batches that were stored and acknowledged, without detected duplicates."""
     produced_records: int = 0
     produced_bytes: int = 0
-    """Of the payloads as they are stored."""
+    """The size of the payloads as they are stored."""
     duplicate_batches: int = 0
-    """Repetitions of batches that were stored before."""
+    """The retries of batches that were already stored."""
     fetch_responses: int = 0
     fetched_records: int = 0
-    """Offsets that readers moved on by; a control entry counts as one."""
+    """The records that were sent to readers, without control entries."""
     fetched_bytes: int = 0
     follower_fetched_bytes: int = 0
     step: list[int] = field(default_factory=lambda: [0] * 4, compare=False)
-    """Records and bytes in, records and bytes out, in the open step of the history."""
+    """Records in, bytes in, records out and bytes out, in the metric history's current step."""
 
     def acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
         """Count a batch."""
@@ -55,25 +57,25 @@ class TopicCounters:
 
 
 class TrafficCounters:
-    """Of one node, from its start."""
+    """The traffic of one node since it started."""
 
     def __init__(self) -> None:
         self._topics: dict[int, TopicCounters] = {}
         self.produce_ms = Histogram()
-        """From the moment a batch was read to that of its result; waits for room included."""
+        """The time from receiving a batch to its result, including waits for memory."""
         self.commit_ms = Histogram()
-        """From the moment a batch was proposed to that of its commit."""
+        """The time from proposing a batch to its commit."""
         self.refused: dict[tuple[str, str], int] = {}
-        """Errors told inside of streams and as ends of calls, by method and reason."""
+        """The number of errors returned within streams or for whole calls, by method and reason."""
         self.stream_budget_waits = 0
-        """Times that a Produce stream was not read on because of its own bound."""
+        """How often reading from a Produce stream paused at the stream's own limit."""
         self.disk_fetches = 0
-        """Reads of history for Fetch streams that had to wait for the disk."""
+        """How many reads for a Fetch had to wait for the disk."""
         self.step_of: Callable[[int], list[int]] | None = None
-        """Of the history, by topic id."""
+        """Returns the metric history's current row for a topic id."""
 
     def topic(self, topic_id: int) -> TopicCounters:
-        """The counters of a topic that exists, to be added to at once."""
+        """Return the counters of an existing topic. Add to them at once, and do not keep them."""
         counters = self._topics.get(topic_id)
         if counters is None:
             counters = self._topics[topic_id] = TopicCounters()
@@ -82,15 +84,15 @@ class TrafficCounters:
         return counters
 
     def refuse(self, method: str, reason: str) -> None:
-        """An error was told."""
+        """Count an error that was returned to a client."""
         key = (method, reason)
         self.refused[key] = self.refused.get(key, 0) + 1
 
     def topics(self) -> list[tuple[int, TopicCounters]]:
-        """All, by topic id."""
+        """Return the counters of all topics, sorted by topic id."""
         return sorted(self._topics.items())
 
     def prune(self, exists: Callable[[int], bool]) -> None:
-        """Forget topics that are gone."""
+        """Drop the counters of deleted topics."""
         for topic_id in [known for known in self._topics if not exists(known)]:
             del self._topics[topic_id]

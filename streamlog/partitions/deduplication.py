@@ -1,7 +1,7 @@
-"""Appends a batch without the records whose ids its partition has within the window (ADR 37).
+"""Appends a batch without the records whose ids were stored within the window (ADR 37).
 
-Invariant: as in `partition`, nothing waits between judging and proposing, and an offset is told only when
-it is committed: what is appended commits after all that it repeats.
+Invariant: as in `partition`, nothing waits between the check and the proposal, and an offset is
+reported only once it is committed. An appended batch commits after every record that it repeats.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from streamlog.v1.record_pb2 import Record, RecordSet
 
 
 class Deduplicator:
-    """Of one node; keeps its C contexts."""
+    """Removes duplicate records from the batches of one node, and reuses its zstd contexts."""
 
     def __init__(self, ids: RecordIds) -> None:
         self._ids = ids
@@ -41,9 +41,9 @@ class Deduplicator:
         now_ms: int,
         holder: str,
     ) -> Append:
-        """As `Partition.append`, for a valid batch with the flag DEDUPLICATE. Raises StreamlogError.
+        """Append a valid batch that has the flag DEDUPLICATE, as `Partition.append` does.
 
-        The new ids count against the share of `holder`.
+        The new ids count against the share of `holder`. Raises StreamlogError.
         """
         if not config.deduplication_window_ms:
             raise StreamlogError(
@@ -75,14 +75,14 @@ class Deduplicator:
             committed = partition.when_committed(max(offsets.values()) + 1)
             append = Append(committed, offsets[ids[0]], duplicate=True)
         else:
-            # A retry that comes after the window stays whole, and is known by its sequence.
+            # A retry that arrives after the window stays whole, so its sequence identifies it.
             if _is_fresh(partition, draft):
                 if full := self._ids.lack_of_room(index, len(new), holder):
                     raise full
                 if len(new) < len(ids):
                     draft = self._with_records(draft, RecordSet(records=new.values()))
                     check_size(draft.payload, config.max_batch_bytes)
-            # Stamping makes the checksum anew.
+            # Stamping recomputes the checksum.
             draft = replace(draft, format_and_flags=draft.format_and_flags & ~format_.DEDUPLICATE)
             append = partition.append(
                 draft, expected_end_offset=expected_end_offset, append_time_ms=now_ms

@@ -1,11 +1,11 @@
-"""Lets a reader of history give way to writes.
+"""Slows a reader that is catching up, so that it does not delay appends.
 
-An append takes a dozen turns of the event loops of its replicas. A stream that catches up would fill
-each of them with a response of a megabyte. So while the node appends, a stream sends a little and
-pauses. On a node that appends nothing it is not held back.
+An append takes about a dozen iterations of its replicas' event loops. A stream that is catching up
+would fill each iteration with a response of a megabyte. So while the node appends, a stream sends
+short bursts with pauses between them. On a node that appends nothing, it runs at full speed.
 
-Invariant: between two pauses a stream may send CATCH_UP_FACTOR times what the node appended between
-the two before, so the pace never keeps a reader from catching up.
+Invariant: a burst may be CATCH_UP_FACTOR times what the node appended during the previous burst, so
+pacing never prevents a reader from catching up.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from collections.abc import Callable
 from typing import Final
 
 BURST_BYTES: Final = 128 << 10
-"""Between two pauses, on top of what keeps up with the appends."""
+"""The size of a burst, in addition to the bytes needed to keep up with appends."""
 PAUSE_S: Final = 0.002
 CATCH_UP_FACTOR: Final = 2
 QUIET_AFTER_S: Final = 0.25
-"""Without an append."""
+"""Pacing ends after this long without an append."""
 
 
 class FetchPace:
-    """Of one stream."""
+    """Paces the responses of one Fetch stream."""
 
     def __init__(self, appended_bytes: Callable[[], int]) -> None:
-        """`appended_bytes`: to all logs of the node, since its start."""
+        """Take `appended_bytes`, which returns the total that the node has appended to all logs."""
         self._loop = asyncio.get_running_loop()
         self._appended_bytes = appended_bytes
         self._seen_bytes = appended_bytes()
@@ -34,12 +34,12 @@ class FetchPace:
         self._burst_bytes = self._left_bytes = BURST_BYTES
 
     def limit(self, max_bytes: int) -> int:
-        """Bytes of the next response."""
+        """Return the maximum size of the next response, in bytes."""
         is_quiet = self._loop.time() >= self._quiet_at_s
         return max_bytes if is_quiet else min(max_bytes, self._burst_bytes)
 
     async def sent(self, size_bytes: int) -> None:
-        """Count a response; pauses when the burst is over."""
+        """Count a response, and pause if it ends the burst."""
         self._left_bytes -= size_bytes
         if self._left_bytes > 0:
             return

@@ -46,12 +46,12 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 def unavailable(why: str) -> StreamlogError:
-    """Nothing was done, and another try may succeed."""
+    """Return a retriable error for a call that had no effect."""
     return StreamlogError(Reason.LEADER_NOT_AVAILABLE, why, retry_after_ms=50)
 
 
 class LeaderCalls:
-    """Both ends, of one node."""
+    """Sends calls to the leaders of partitions, and serves such calls from other nodes."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class LeaderCalls:
         kind: type[RequestT],
         handler: Callable[[Partition, RequestT], Awaitable[Message]],
     ) -> None:
-        """The handler is cancelled with its caller."""
+        """Register the handler of a method. It is cancelled when its caller is cancelled."""
         self.register_with_owner(method, kind, lambda at, request, _: handler(at, request))
 
     def register_with_owner(
@@ -88,11 +88,11 @@ class LeaderCalls:
         self._handlers[method] = kind, handler
 
     def service(self) -> Service:
-        """For other nodes."""
+        """Return the service that other nodes call."""
         return Service(SERVICE, {}, {"Call": self._serve}, nodes_only=True)
 
     async def stop(self) -> None:
-        """Open calls to other nodes fail."""
+        """Stop, and fail the pending calls to other nodes."""
         await self._tasks.stop()
         await self._log_service.close()
 
@@ -128,8 +128,11 @@ class LeaderCalls:
         answer: type[ResponseT],
         owner: Owner | None = None,
     ) -> ResponseT:
-        """One try. Raises StreamlogError: the handler's, LEADER_NOT_AVAILABLE, or LEADERSHIP_LOST when
-        the outcome is unknown."""
+        """Call a method at the partition's leader, without retrying.
+
+        Raises the handler's StreamlogError, LEADER_NOT_AVAILABLE, or LEADERSHIP_LOST if the outcome
+        is unknown.
+        """
         leader = self.leader_of(to)
         if leader == self._node_id:
             response: ResponseT = await self._handle(to, method, request, owner)
@@ -210,7 +213,7 @@ class LeaderCalls:
 
 
 class _Link:
-    """The calls to one node, until their stream breaks."""
+    """Multiplexes all calls to one node on one stream, until that stream breaks."""
 
     def __init__(self, node_id: NodeId, channel: Channel) -> None:
         self._node_id, self._channel = node_id, channel
@@ -269,7 +272,7 @@ class _Link:
 
 
 async def _heard(stream: ClientStream | ServerStream) -> bytes | None:
-    """The next message; None at the end, or after a silence."""
+    """Return the next message, or None if the stream ends or is silent for SILENCE_S."""
     with suppress(TimeoutError):
         async with asyncio.timeout(SILENCE_S):
             return await stream.receive()

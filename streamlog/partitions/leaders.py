@@ -1,4 +1,4 @@
-"""Who leads a group, as clients may be told: a node that lives and, if it is this one, leads."""
+"""Finds the leader of a Raft group that may be reported to clients."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ from replication.types import GroupId, NodeId
 def known_leader(
     host: GroupHost, node_id: int, group_id: int, live: frozenset[NodeId] | None = None
 ) -> KnownLeader | None:
-    """The leader as far as node `node_id`, whose groups `host` holds, knows it. `live`: the
-    host's live nodes, from whoever asks for many groups.
+    """Return the live leader of a Raft group as node `node_id` knows it, or None.
 
-    A node that stepped down without hearing of another leader has nothing newer than its own
-    announcement; told to clients, that would send them to where they are. A leader that was not
-    heard of within the failure detection time is no leader to send anybody to.
+    A node that stepped down without learning of a successor still has its own announcement.
+    Reporting that would send clients back to the same node. A leader that was silent for the
+    failure detection time is not reported either.
+
+    A caller that asks about many Raft groups can pass `host.live_nodes()` as `live`.
     """
     known = host.leader_of(GroupId(group_id))
     if known is None or known.node_id not in (live or host.live_nodes()):

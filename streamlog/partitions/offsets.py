@@ -1,4 +1,4 @@
-"""ListOffsets: the first offset, the committed end, offsets by time, and the record at an offset."""
+"""Serves ListOffsets, which finds a partition's bounds, and records by time or by offset."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Answer = log_service_pb2.OffsetAnswer
 async def list_offsets(
     partitions: Partitions, request: log_service_pb2.ListOffsetsRequest
 ) -> log_service_pb2.ListOffsetsResponse:
-    """Answer every query; one that fails fails alone. Raises INVALID_REQUEST for their number."""
+    """Answer each query independently. Raises INVALID_REQUEST for none or too many."""
 
     async def answer(query: Query) -> Answer:
         blank = Answer(topic_id=query.topic_id, partition=query.partition)

@@ -1,30 +1,30 @@
-"""One partition's replica on this node: the one door to its log, for every protocol.
+"""A partition's replica on this node, which is the only way into its log for every protocol.
 
-| what | how |
+| purpose | methods |
 |---|---|
-| append | `append`: judged and proposed at once; the answer is due when it is committed |
-| read | `read_nowait`, `read`: stored batches from an offset up to `readable_end` |
+| append | `append` checks and proposes a batch at once. Its result is due after the commit. |
+| read | `read_nowait` and `read` return stored batches up to `readable_end`. |
 | wait for more | `watch` |
-| find | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
+| look up | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
 | bounds without control entries | `data_start`, `data_end` |
-| delete what is old | `trim` |
+| delete old records | `trim` |
 
-An append is judged (leadership, duplicates, condition, the producer's window) and proposed in one
-go, without waiting: what is judged is the log as it stands, committed or not. What was judged may
-be told to the client only when everything it was judged on is committed in the leader's term;
-therefore each answer, refusals included, comes with a future to wait for.
+An append checks leadership, duplicates, its condition and the producer's window, and proposes the
+batch without waiting in between. The checks see the whole log, including uncommitted entries. Their
+outcome may reach the client only when everything it depends on is committed in the leader's term.
+So every result, even a refusal, comes with a future to wait for.
 
-Batches leave as they are stored, control batches among them, which readers step over; whoever counts
-records counts those of users (`Run.records`).
+Batches are returned as they are stored, including control batches, which readers skip. Counts of
+records include only users' records (`Run.records`).
 
 Invariants:
-- The duplicate check goes before the condition: a retry of a conditional append that was stored
-  is a success, not a failed condition.
-- At most `UNCOMMITTED_BATCHES_PER_PRODUCER` batches of an idempotent producer are uncommitted:
-  the window by which a retry is recognised holds as many, so none can fall out of it untold.
-- Producer state is a function of the log's prefix and lives with the log
-  (`storage/segments/log_state.py`); nothing of it is kept here, so truncation needs no undo in the
-  broker.
+- The duplicate check comes before the condition. So the retry of a conditional append that was
+  stored succeeds, instead of failing its condition.
+- An idempotent producer has at most `UNCOMMITTED_BATCHES_PER_PRODUCER` uncommitted batches. The
+  window that detects retries holds that many, so no batch leaves it before it is answered.
+- Producer state is a function of the log's prefix, and is kept with the log
+  (`storage/segments/log_state.py`). None of it is kept here, so a truncation needs no undo in the
+  data plane.
 """
 
 from __future__ import annotations
@@ -49,62 +49,64 @@ from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
 BARRIER_TIMEOUT_S = 5.0
-"""Longest wait for a majority to confirm who leads."""
+"""The longest wait for a majority to confirm the leader."""
 
 
 class PartitionLog(ReplicaLog, Protocol):
-    """What a partition's log offers on top of what replication needs."""
+    """The operations of a partition's log beyond those that replication needs."""
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all its segments."""
+        """The total size of all segments."""
         ...
 
     @property
     def segment_count(self) -> int:
-        """Segment files."""
+        """The number of segment files."""
         ...
 
     async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Offset:
-        """The offset from which on the policy keeps the log."""
+        """Return the first offset that the retention policy keeps."""
         ...
 
     @property
     def data_end(self) -> int:
-        """Offset after the last data record, control entries not counted."""
+        """The offset after the last data record, ignoring control entries."""
         ...
 
     def data_end_before_nowait(self, offset: Offset) -> int | None:
-        """`data_end` of the prefix up to a batch boundary; None when memory does not say."""
+        """Return the `data_end` of the log up to a batch boundary, or None if it needs the disk."""
         ...
 
     async def data_end_before(self, offset: Offset) -> int:
-        """The same from the files. Raises LogCorrupt, OffsetOutOfRange, OSError."""
+        """Return the same, reading files if needed. Raises LogCorrupt, OffsetOutOfRange, OSError."""
         ...
 
     def check_sequence(
         self, producer_id: int, epoch: int, base_sequence: int, count: int
     ) -> Fresh | Duplicate:
-        """Judge a batch of an idempotent producer. Raises StreamlogError."""
+        """Check whether an idempotent producer's batch is new or a retry. Raises StreamlogError."""
         ...
 
     async def offset_for_timestamp(
         self, timestamp_ms: int, start: Offset
     ) -> tuple[Offset, int] | None:
-        """First offset from `start` on, where a batch begins, whose timestamp is at or after, with
-        it; None when all are before."""
+        """Return the offset and timestamp of the first record at or after `timestamp_ms`.
+
+        The search begins at `start`, a batch boundary. Returns None if all records are older.
+        """
         ...
 
     async def record_at(self, offset: Offset, end: Offset) -> tuple[Offset, int] | None:
-        """First record of [offset, end) and its timestamp; None when there is none."""
+        """Return the offset and timestamp of the first record in [offset, end), or None."""
         ...
 
 
 @dataclass(slots=True)
 class Append:
-    """What became of one append, to be told when `ready` is done.
+    """The result of one append, which may be sent to the producer when `ready` is done.
 
-    `ready` None: tell it at once. When `ready` fails, that error is told instead.
+    If `ready` is None, the result may be sent at once. If `ready` fails, its error is sent instead.
     """
 
     ready: Future[None] | None
@@ -113,26 +115,26 @@ class Append:
     duplicate: bool = False
     error: StreamlogError | None = None
     offsets: Sequence[int] = ()
-    """Of each record, when ids were repeated."""
+    """The offset of each record. It is set only if some record ids were duplicates."""
     left_out: int = 0
-    """Repeated records of a batch whose others were stored."""
+    """The number of duplicate records that were removed from a stored batch."""
 
 
 class Run(NamedTuple):
     """Consecutive batches of a log."""
 
     frames: bytes
-    """As they are stored."""
+    """The batches as they are stored."""
     next_offset: Offset
-    """Exclusive end of the last one."""
+    """The exclusive end of the last batch."""
     records: int
-    """Of users."""
+    """The number of records, without control entries."""
     is_native: bool
     """None of the batches is in Kafka's format."""
 
     @classmethod
     def of(cls, frames: bytes) -> Run:
-        """At least one batch, each whole."""
+        """Describe `frames`, which must be one or more whole batches."""
         position = end = records = 0
         is_native = True
         while position < len(frames):
@@ -144,11 +146,11 @@ class Run(NamedTuple):
 
 
 Watcher = Callable[["Partition"], None]
-"""Called, at once and without waiting, when the commit moved or readers may have to leave."""
+"""A synchronous callback for when the commit advances, or readers may have to go elsewhere."""
 
 
 class Partition:
-    """A GroupObserver of one partition's group, with the rules of appending."""
+    """Appends to and reads from one local replica, and observes its Raft group."""
 
     def __init__(self, group: ReplicatedGroup) -> None:
         self.group = group
@@ -161,7 +163,7 @@ class Partition:
         self._waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
         self._data_start = (Offset(0), Offset(0))
-        """A start of the log, and what `data_start` is with it."""
+        """A log start offset, and the cached result of `data_start` for it."""
         group.add_observer(self)
 
     # Appending.
@@ -169,9 +171,9 @@ class Partition:
     def append(
         self, draft: BatchDraft, *, expected_end_offset: int | None, append_time_ms: int | None
     ) -> Append:
-        """Judge the batch and, if it is to be stored, propose it. Never waits.
+        """Check the batch, and propose it if it must be stored. This never waits.
 
-        Raises what `ReplicatedGroup.propose` raises; nothing was appended then.
+        Raises what `ReplicatedGroup.propose` raises, in which case nothing was appended.
         """
         group = self.group
         if group.role is not Role.LEADER:
@@ -232,7 +234,10 @@ class Partition:
         proposal.committed.add_done_callback(settled)
 
     def when_committed(self, end: int) -> Future[None] | None:
-        """Done when [0, end) is committed and the leader's term is established."""
+        """Return a future for when [0, end) is committed and the leader's term is established.
+
+        Returns None if that is already true.
+        """
         if self.group.established and end <= self.group.commit_end:
             return None
         waiter: Future[None] = asyncio.get_running_loop().create_future()
@@ -259,24 +264,27 @@ class Partition:
 
     @property
     def leads(self) -> bool:
-        """Readers and writers are served here."""
+        """Whether this replica leads, and therefore serves readers and writers."""
         return not self.removed and self.group.role is Role.LEADER
 
     @property
     def start(self) -> Offset:
-        """First offset that is kept."""
+        """The first offset that is retained."""
         return self.group.start
 
     @property
     def readable_end(self) -> Offset:
-        """Exclusive end of what readers may have: the high watermark. Transactions will make it
-        depend on the reader's isolation level."""
+        """The exclusive end of what readers may receive, which is the high watermark.
+
+        With transactions, it will depend on the reader's isolation level.
+        """
         return self.group.commit_end
 
     def has_more(self, offset: Offset) -> bool:
-        """There is something to read at the offset. Raises OffsetOutOfRange.
+        """Return whether there is something to read at the offset. Raises OffsetOutOfRange.
 
-        Beyond the readable end it may be a leader that does not know yet how far the log is committed.
+        An offset beyond the readable end is not always an error, because a new leader may not know
+        yet how far the log is committed.
         """
         end = self.readable_end
         beyond = self.group.established and offset > self.log.end.end
@@ -285,53 +293,65 @@ class Partition:
         return offset < end
 
     def read_nowait(self, offset: Offset, max_bytes: int) -> bytes | None:
-        """Whole batches from the one that has the offset on, at least one, as far as they are in
-        memory and readable; None: they must be `read`."""
+        """Return readable batches from memory, beginning with the one that contains the offset.
+
+        Returns at least one whole batch, or None if the caller must use `read`.
+        """
         return self.log.read_nowait(offset, self.readable_end, max_bytes)
 
     async def read(self, offset: Offset, max_bytes: int) -> bytes:
-        """As `read_nowait`, from disk if need be. Raises LogCorrupt, OffsetOutOfRange."""
+        """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
         return await self.log.read(offset, self.readable_end, max_bytes)
 
     @property
     def data_end(self) -> Offset:
-        """The readable end, without the control entries behind the last record."""
+        """The readable end, without the control entries after the last record."""
         end = self.log.data_end_before_nowait(self.readable_end)
         return self.readable_end if end is None else Offset(end)
 
     async def data_start(self) -> Offset:
-        """The offset behind the last deleted record: a reader that stands there has missed only control
-        entries. Raises OFFSET_NOT_AVAILABLE."""
+        """Return the offset after the last deleted record. Raises OFFSET_NOT_AVAILABLE.
+
+        A reader at this offset has missed only control entries.
+        """
         while (start := self.first_offset() if self.leads else self.start) != self._data_start[0]:
             try:
                 self._data_start = start, Offset(await self.log.data_end_before(start))
             except (LogCorrupt, OffsetOutOfRange, OSError):
-                self._data_start = start, start  # Damage in what is deleted must stop no reader.
+                self._data_start = start, start  # Damaged deleted data must not stop readers.
         return self._data_start[1]
 
-    # Looking up. What is told was true at some moment after the call began, unless said otherwise.
+    # Looking up. Unless stated otherwise, a result was true at some moment during the call.
 
     def first_offset(self) -> Offset:
-        """Where the log begins. Raises OFFSET_NOT_AVAILABLE."""
-        self._check_established()  # before, it may not have heard of the last trim
+        """Return the log's start offset. Raises OFFSET_NOT_AVAILABLE."""
+        self._check_established()  # A new leader may not have applied the last trim yet.
         return self.start
 
     async def last_offset(self) -> Offset:
-        """The readable end, confirmed by a majority. Raises OFFSET_NOT_AVAILABLE, TimeoutError."""
+        """Return the readable end, confirmed by a majority.
+
+        Raises OFFSET_NOT_AVAILABLE or TimeoutError.
+        """
         self._check_established()
         async with asyncio.timeout(BARRIER_TIMEOUT_S):
             return await self.group.read_barrier()
 
     async def offset_for_timestamp(self, timestamp_ms: int) -> tuple[Offset, int | None]:
-        """First offset, where a batch begins, whose timestamp is at or after, with it; the end and
-        None when all are before. Raises as `last_offset`."""
+        """Return the offset and timestamp of the first record at or after `timestamp_ms`.
+
+        Returns the end and None if all records are older. Raises as `last_offset` does.
+        """
         end = await self.last_offset()
         found = await self.log.offset_for_timestamp(timestamp_ms, self.start)
         return (end, None) if found is None or found[0] >= end else found
 
     async def newest_record(self) -> tuple[Offset, int] | None:
-        """The first record with the largest timestamp from 0 on, and that timestamp. By bisection:
-        what the indexes know may be of deleted or uncommitted records. Raises as `last_offset`."""
+        """Return the offset and timestamp of the first record with the largest timestamp.
+
+        Negative timestamps are ignored. The search bisects, because the indexes may include deleted
+        or uncommitted records. Raises as `last_offset` does.
+        """
         end = await self.last_offset()
         newest, low_ms, high_ms = None, 0, TIMESTAMP_MS_MAX
         while low_ms <= high_ms:
@@ -345,10 +365,10 @@ class Partition:
         return newest
 
     async def record_at(self, offset: Offset) -> tuple[Offset, int] | None:
-        """The first record from the offset on, and its timestamp; None: there is none.
+        """Return the offset and timestamp of the first record from `offset` on, or None.
 
-        Others are not asked: a lag that is a moment old does no harm, and many are looked up. Raises
-        OFFSET_NOT_AVAILABLE.
+        No majority confirms the result, because lag is looked up often and may be slightly stale.
+        Raises OFFSET_NOT_AVAILABLE.
         """
         self._check_established()
         at, end = max(offset, self.start), self.readable_end
@@ -365,9 +385,11 @@ class Partition:
     # Deleting.
 
     async def trim(self, before: Offset) -> Offset:
-        """Delete what is below an offset, on all replicas; the log's start afterwards. Raises
-        OffsetOutOfRange above the readable end."""
-        await self.last_offset()  # the bound of what may be asked for, as of now
+        """Delete the records below an offset on all replicas, and return the new start offset.
+
+        Raises OffsetOutOfRange if the offset is above the readable end.
+        """
+        await self.last_offset()  # Bring the upper bound for `before` up to date.
         await self.group.move_log_start(before)
         return self.start
 
@@ -378,18 +400,18 @@ class Partition:
         self._watchers[watcher] = None
 
     def unwatch(self, watcher: Watcher) -> None:
-        """No more."""
+        """Stop calling `watcher`."""
         self._watchers.pop(watcher, None)
 
     def close(self) -> None:
-        """The replica left this node."""
+        """Mark the replica as removed from this node, and wake everything that waits for it."""
         self.removed = True
         self._fail_waiters(self.group.term)
         self.notify()
 
     @property
     def is_watched(self) -> bool:
-        """Somebody waits for more."""
+        """Whether any reader is watching the partition."""
         return bool(self._watchers)
 
     def notify(self) -> None:
@@ -400,20 +422,20 @@ class Partition:
     # GroupObserver.
 
     def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
-        """Nobody who waits for this node's leadership waits on when it is gone."""
+        """Notify the watchers, and fail the waiting appends if this node no longer leads."""
         del leader
         if role is not Role.LEADER:
             self._fail_waiters(term)
         self.notify()
 
     def leadership_established(self, term: Term) -> None:
-        """Refusals judged on earlier terms' entries may be told now."""
+        """Release the results that depended on entries of earlier terms."""
         del term
         self._release_waiters()
         self.notify()
 
     def committed(self, end: Offset) -> None:
-        """Readers may have `[.., end)` now."""
+        """Release the results that are now committed, and notify the watchers."""
         del end
         if self._waiters:
             self._release_waiters()
@@ -421,8 +443,8 @@ class Partition:
             self.notify()
 
     def log_replaced(self) -> None:
-        """After a forced recovery it may be another below the same start."""
+        """Forget the cached `data_start`, which a forced recovery can change for the same start."""
         self._data_start = (Offset(0), Offset(0))
 
     def membership_changed(self, membership: Membership, committed: bool) -> None:
-        """Of no concern to readers and writers."""
+        """Do nothing, because membership does not concern readers and writers."""

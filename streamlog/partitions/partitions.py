@@ -1,4 +1,4 @@
-"""Finds the partition a request is about, or says exactly why it is not to be had here."""
+"""Finds the local partition that a request names, or raises an error that says why it cannot."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 
 class Partitions(ByListener):
-    """The partitions with a replica on this node; made when first asked for."""
+    """The partitions that have a replica on this node. Each is created on first use."""
 
     def __init__(self, node_id: int, view: ClusterView, host: GroupHost) -> None:
         self._node_id = node_id
@@ -23,8 +23,11 @@ class Partitions(ByListener):
         self._partitions: dict[int, Partition] = {}
 
     def find(self, topic_id: int, number: int) -> Partition:
-        """The local replica. Raises UNKNOWN_TOPIC, PERMISSION_DENIED, UNKNOWN_PARTITION, NOT_LEADER
-        (when it is held elsewhere) or LEADER_NOT_AVAILABLE (when it is not there yet)."""
+        """Return the local replica.
+
+        Raises UNKNOWN_TOPIC, PERMISSION_DENIED or UNKNOWN_PARTITION. If this node has no replica,
+        raises NOT_LEADER, or LEADER_NOT_AVAILABLE while no leader is known.
+        """
         topic = self._view.topic_by_id(topic_id)
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
@@ -50,20 +53,20 @@ class Partitions(ByListener):
         return partition
 
     def find_leader(self, topic_id: int, number: int) -> Partition:
-        """The local replica if it leads. Raises as `find`, and NOT_LEADER."""
+        """Return the local replica, which must lead. Raises the same errors as `find`."""
         partition = self.find(topic_id, number)
         if partition.group.role is not Role.LEADER:
             raise self._elsewhere(partition.group.creation.group_id)
         return partition
 
     def explain(self, partition: Partition, error: BaseException) -> StreamlogError:
-        """The error as a client of this partition should see it: with the leader's address."""
+        """Translate an exception for a client, adding the leader's address to NOT_LEADER."""
         if isinstance(error, NotLeader):
             return self._elsewhere(partition.group.creation.group_id)
         return to_streamlog_error(error)
 
     def not_leading(self, partition: Partition) -> StreamlogError:
-        """Why a reader of the partition must go elsewhere."""
+        """Return the error for a reader that this node can no longer serve."""
         if partition.removed or partition.group is not self._host.groups.get(
             partition.group.creation.group_id
         ):
@@ -75,7 +78,7 @@ class Partitions(ByListener):
         return self._elsewhere(partition.group.creation.group_id)
 
     def drop_removed(self) -> None:
-        """Tell those who use a replica that left this node."""
+        """Close the partitions whose replicas were removed from this node."""
         for group_id, partition in list(self._partitions.items()):
             if self._host.groups.get(partition.group.creation.group_id) is not partition.group:
                 del self._partitions[group_id]

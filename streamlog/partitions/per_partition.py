@@ -1,6 +1,6 @@
-"""Calls that ask about many partitions at once: bounded in number and in width, answered in order.
+"""Runs requests about many partitions with bounded concurrency, and keeps the answers in order.
 
-Each partition is answered by its leader, by itself: what goes wrong with one is told in its answer.
+Each partition is answered independently, and its answer carries its own error.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from streamlog.v1.error_pb2 import Error
 
 QUESTIONS_MAX: Final = 10_000
 WIDTH_MAX: Final = 64
-"""Worked on at the same time."""
+"""The number of partitions that are handled concurrently."""
 
 
 class PartitionAnswer(Protocol):
-    """What is told of one partition: a message of the protocol."""
+    """A protobuf message that holds the answer for one partition."""
 
     topic_id: int
     partition: int
@@ -39,14 +39,15 @@ PartitionAnswerT = TypeVar("PartitionAnswerT", bound=PartitionAnswer)
 async def each_in_order(
     what: str, questions: Sequence[QuestionT], answer: Callable[[QuestionT], Awaitable[AnswerT]]
 ) -> list[AnswerT]:
-    """The answers in the order of the questions; one that fails answers so, and fails alone.
+    """Answer each question, and return the answers in the same order.
 
     Args:
-        what: the questions' name in the request, for the refusal.
-        questions: 1 to QUESTIONS_MAX.
-        answer: does not raise what belongs to one question.
+        what: The name of the questions in the request, for the error message.
+        questions: From 1 to QUESTIONS_MAX items.
+        answer: Answers one question. It must put that question's error into the answer.
 
-    Raises StreamlogError(INVALID_REQUEST) for their number.
+    Raises:
+        StreamlogError: There are no questions, or too many (INVALID_REQUEST).
     """
     if not 1 <= len(questions) <= QUESTIONS_MAX:
         raise StreamlogError(
@@ -64,7 +65,7 @@ async def answered_by_leader(
     answer: PartitionAnswerT,
     fill: Callable[[Partition, PartitionAnswerT], Awaitable[None]],
 ) -> PartitionAnswerT:
-    """The answer, filled in at the replica that leads, or with the error that clients are told."""
+    """Fill in the answer from the local leader, or set its error, and return it."""
     try:
         partition = partitions.find_leader(answer.topic_id, answer.partition)
     except StreamlogError as error:

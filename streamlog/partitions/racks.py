@@ -1,7 +1,8 @@
-"""Readers that name a rack: the leader redirects them to a follower there (KIP-392, ADR 34).
+"""Redirects a reader that names a rack to a follower in that rack (KIP-392, ADR 34).
 
-A follower that can not serve a reader sends it back, and the leader need not know why: a reader that is
-back soon is kept for a while. That also covers a follower which only the reader can not reach.
+A follower that cannot serve a reader sends it back to the leader. The leader need not know why: it
+serves a reader that returns soon for a while itself. That also covers a follower that only the
+reader cannot reach.
 """
 
 from __future__ import annotations
@@ -24,34 +25,38 @@ from streamlog.partitions.partition import Partition
 from streamlog.partitions.watermarks import LAG_S_MAX, Follower, WatermarkStream
 
 BACK_SOON_S: Final = 120.0
-"""Longer than clients wait for a silent node, shorter than Kafka's stay at a follower."""
+"""A reader that returns within this time is kept at the leader for a while.
+
+It is longer than clients wait for a silent node, and shorter than Kafka's clients stay at a
+follower.
+"""
 KEEP_S_FIRST: Final = 1.0
 KEEP_S: Final = 30.0
 
 
 @dataclass(slots=True)
 class _Route:
-    """Of one reader and partition."""
+    """The redirect state of one reader for one partition."""
 
     redirected_s: float | None = None
     keep_s: float = KEEP_S_FIRST
     kept_until_s: float = -inf
     in_sync_end: int = 0
-    """A recent commit: under load a healthy follower may never have the newest."""
+    """A recent commit that a follower must have. Under load, it may never have the newest."""
     in_sync_s: float = -inf
 
 
 @dataclass(slots=True)
 class Redirects:
-    """What a node remembers of one stream or connection."""
+    """The redirect state of one stream or connection."""
 
     routes: WeakKeyDictionary[Partition, _Route] = field(default_factory=WeakKeyDictionary)
     refusals: int = 0
-    """Answers that sent a Kafka client back."""
+    """The number of responses that had an error for a Kafka client that names a rack."""
 
 
 class Racks:
-    """Of one node."""
+    """Decides where a leader redirects readers, and whether a local follower may serve them."""
 
     def __init__(
         self, node_id: int, view: ClusterView, host: GroupHost, calls: LeaderCalls, tasks: TaskOwner
@@ -63,7 +68,7 @@ class Racks:
     def redirect(
         self, partition: Partition, offset: int, rack: str, listener: str, reader: Redirects
     ) -> Node | None:
-        """Where a leader must tell the reader to go; None: it is served here."""
+        """Return the node that the leader redirects the reader to, or None to serve it here."""
         now_s = asyncio.get_running_loop().time()
         route = reader.routes.get(partition)
         if route is None or now_s - (route.redirected_s or now_s) >= BACK_SOON_S:
@@ -92,7 +97,7 @@ class Racks:
     def follow(
         self, partition: Partition, rack: str
     ) -> tuple[Follower, asyncio.Future[None]] | None:
-        """As `WatermarkStream.follow`; None: this is no follower for readers of that rack."""
+        """Call `WatermarkStream.follow`, or return None if this is no follower for that rack."""
         leader = partition.group.leader
         if (
             leader is None
@@ -111,7 +116,7 @@ class Racks:
         return stream.follow(partition)
 
     def serves(self, follower: Follower, offset: int, rack: str) -> bool:
-        """To be asked before each read."""
+        """Return whether the follower may serve the reader. Check this before each read."""
         return follower.serves(offset) and self._is_among(
             self._replicas_in(rack, follower.partition)
         )
@@ -120,7 +125,7 @@ class Racks:
         return any(node.node_id == self._node_id for _, node in replicas)
 
     def _replicas_in(self, rack: str, partition: Partition) -> list[tuple[Replica, Node]]:
-        """Without those that are moved away, and those of nodes that are about to stop."""
+        """Return the rack's replicas, except those that are leaving or on inactive nodes."""
         state, placed = self._view.state, self._view.partition(partition.topic_id, partition.number)
         if state is None or placed is None or state.cluster_version < KAFKA:
             return []

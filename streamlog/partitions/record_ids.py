@@ -1,14 +1,14 @@
-"""The ids that the partitions led by this node have stored within their windows (ADR 37).
+"""Indexes the record ids within the deduplication window of each partition that this node leads.
 
-Nothing is stored for them. When the first id of a term comes, a task reads the window from the log; then
-it forgets what grows old, until the term ends.
+The index is only in memory (ADR 37). When the first id of a term arrives, a task reads the window
+from the log. That task then expires old ids until the term ends.
 
-Invariant: an index that is handed out has every id that the log got after `since_ms`, committed or not.
-A leader's log only grows, so nothing is ever undone.
+Invariant: an index that is handed out has every id that the log received after `since_ms`,
+committed or not. A leader's log only grows, so nothing is ever undone.
 
-Both limits are divided among the users who write the ids (`streamlog.model.shares`). The log does not
-say who wrote a batch, and the gateway mixes the records of its callers, so those ids count against a
-share of their topic instead.
+Both limits are divided among the users who write the ids (`streamlog.model.shares`). The log does
+not say who wrote a batch, and RecordService mixes the records of its callers, so those ids count
+against a share of their topic instead.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ NODE_IDS_MAX: Final = 1_000_000
 READ_BYTES: Final = 256 << 10
 READS_AT_ONCE: Final = 2
 ROUND_MS: Final = 1_000
-"""Between two looks for old ids. They stay as much longer, so a clock may step back by that."""
+"""The interval between expiry rounds. Ids are kept this much longer, in case a clock steps back."""
 
 
 class StoredIds(NamedTuple):
-    """Of one batch."""
+    """The record ids of one stored batch."""
 
     ids: Sequence[bytes]
     base_offset: int
@@ -54,14 +54,14 @@ class StoredIds(NamedTuple):
 
 @dataclass(slots=True)
 class IdIndex:
-    """Of one partition in one term."""
+    """The record ids of one partition during one term."""
 
     term: Term
     since_ms: int
     refusal: StreamlogError | None
-    """Why it can not be used yet."""
+    """The reason why the index cannot be used yet, or None if it is ready."""
     places: dict[bytes, tuple[int, int]] = field(default_factory=dict)
-    """Offset and append time."""
+    """The offset and append time of each record id."""
     batches: deque[StoredIds] = field(default_factory=deque)
     shares: Shares = field(default_factory=lambda: Shares(PARTITION_IDS_MAX))
     """Counts the ids in `batches`."""
@@ -73,7 +73,7 @@ def topic_holder(topic_id: int) -> str:
 
 
 class RecordIds:
-    """The indexes of one node."""
+    """Loads, limits and expires the record id indexes of one node."""
 
     def __init__(
         self, view: ClusterView, clock: ClusterClock, worker: Worker, tasks: TaskOwner
@@ -84,7 +84,10 @@ class RecordIds:
         self._shares = Shares(NODE_IDS_MAX)
 
     def index(self, partition: Partition, since_ms: int) -> IdIndex:
-        """Of a partition that is led here. Raises OVERLOADED while it is read, CORRUPT_LOG."""
+        """Return the index of a partition that this node leads.
+
+        Raises OVERLOADED while the index is loading, or CORRUPT_LOG.
+        """
         if not self._clock.was_confirmed:
             message = "record ids wait until most nodes agree on the time"
             raise StreamlogError(Reason.OVERLOADED, message, retry_after_ms=100)
@@ -115,7 +118,7 @@ class RecordIds:
         )
 
     def add(self, index: IdIndex, batch: StoredIds) -> None:
-        """In the order of the log."""
+        """Add the ids of a batch. Batches must be added in log order."""
         for offset, record_id in enumerate(batch.ids, batch.base_offset):
             index.places[record_id] = offset, batch.append_time_ms
         index.batches.append(batch)
@@ -127,7 +130,7 @@ class RecordIds:
             await self._load(partition, index)
             while self._is_current(partition, index):
                 await self._round(partition, index)
-        except (ReplicationError, OSError) as error:  # The next id begins anew.
+        except (ReplicationError, OSError) as error:  # The next id reloads the index.
             if isinstance(error, LogCorrupt | OSError):
                 index.refusal = to_streamlog_error(error)
             await asyncio.sleep(ROUND_MS / 1_000)
@@ -187,14 +190,17 @@ class RecordIds:
 
 
 def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
-    """Empty unless it is what a batch with ids must be."""
+    """Return the records' ids, or nothing if any is invalid or there are too many."""
     records = record_set.records
     ids = tuple(each.record_id for each in records) if len(records) <= IDS_PER_BATCH_MAX else ()
     return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
 
 
 def _stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
-    """As many as the event loop may take at once, and where to read on: `end` without frames."""
+    """Return as many ids as the event loop may index at once, and the next offset to read.
+
+    The offset is `end` if there are no frames.
+    """
     batches, count, decompressor = [], 0, new_decompressor()
     for position, header in iterate_frames(frames):
         end = Offset(header.end_offset)

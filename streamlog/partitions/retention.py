@@ -1,11 +1,11 @@
-"""Lets old segments go: by age and by size, as each topic says.
+"""Deletes old segments by age and by size, according to each topic's settings.
 
-Every replica closes segments that are stale; only the leader decides where the log begins, with a
-control entry that every replica carries out, so that all of them begin at the same offset. A
-reader that stands in what goes is told OFFSET_OUT_OF_RANGE, with the range.
+Every replica closes its stale segments, but only the leader decides where the log starts. It
+appends a control entry that every replica applies, so all replicas start at the same offset. A
+reader whose position was deleted gets OFFSET_OUT_OF_RANGE with the valid range.
 
-While the time is not certain (`replication.cluster_clock`) nothing goes by its age. A queue can
-hold retention back (`streamlog.queues.holds`); nothing goes while the holds are not known.
+Nothing is deleted by age while the time is uncertain (`replication.cluster_clock`). A queue can
+hold retention back (`streamlog.queues.holds`), so nothing is deleted while the holds are unknown.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from streamlog.partitions.partition import PartitionLog
 from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
 
 GROUPS_AT_ONCE: Final = 100
-"""After so many the loop does other work first."""
+"""The number of Raft groups to check before yielding to the event loop."""
 
 Holds = Mapping[tuple[int, int], int]
 """The lowest offset to keep, by topic id and partition."""
@@ -34,17 +34,17 @@ _LOG = logging.getLogger(__name__)
 
 
 class Retention:
-    """Looks after the partitions with a replica on this node."""
+    """Applies retention to the partitions that have a replica on this node."""
 
     def __init__(self, view: ClusterView, host: GroupHost, clock: ClusterClock) -> None:
         self._view, self._host, self._clock = view, host, clock
         self.removed_offsets = 0
-        """How far this node has moved log starts, as a leader, since it began."""
+        """The total by which this node has advanced log start offsets as a leader."""
         self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
         """Returns the holds of all queues, or None if they are not known."""
 
     async def round(self) -> None:
-        """Look at each replica once, one after the other."""
+        """Apply retention to each replica once, in sequence."""
         # The queues are asked once in a round, and only if there is something to delete.
         answers: list[Holds | None] = []
 
@@ -61,7 +61,7 @@ class Retention:
             try:
                 await self._look_at(group, holds)
             except ReplicationError as error:
-                # Not the leader any more, removed, or damaged: that is told elsewhere.
+                # The replica stepped down, was removed or is damaged. Other code reports that.
                 _LOG.debug(
                     "retention_postponed",
                     extra={"group": group.creation.group_id, "reason": str(error)},

@@ -1,4 +1,4 @@
-"""Whether a topic takes records of a time; judged by what a batch says of itself, never by record."""
+"""Checks a batch against its topic's limits on timestamps, using only the batch header."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from streamlog.model.settings.topic import UNLIMITED, TopicConfig
 
 
 def check_timestamps(draft: BatchDraft, config: TopicConfig, now_ms: int) -> None:
-    """Raises INVALID_TIMESTAMP.
+    """Raise INVALID_TIMESTAMP if the batch's newest record is too old or too far in the future.
 
-    Retention goes by a batch's newest record, and so does its age here: none is refused for its
-    neighbours' sake.
+    As in retention, only the newest record counts, so no record is refused because of older records
+    in its batch.
     """
     ahead_ms = draft.max_timestamp_ms - now_ms
     before_ms = config.message_timestamp_before_max_ms

@@ -1,12 +1,13 @@
-"""How a follower with readers knows where its leader is: it asks, on one stream a leader's node.
+"""Lets a follower that serves readers poll its leader's position, on one stream per leader node.
 
-Replication does not tell a follower that it is behind: heartbeats go on while entries do not arrive.
-An answer names only the partitions that changed since the last one, so idle ones cost nothing.
+Replication does not show a follower that it is behind, because heartbeats can continue while
+entries do not arrive. A response lists only the partitions that changed since the previous one, so
+idle partitions cost nothing.
 
 Invariants:
-- A follower serves only while its log ends in the term in which the leader answered. It is then a prefix
-  of the leader's, also after a forced recovery.
-- What was learned on a stream ends with it.
+- A follower serves only while its log ends in the term in which the leader answered. Its log is
+  then a prefix of the leader's, even after a forced recovery.
+- Positions that were learned on a stream are discarded when the stream ends.
 """
 
 from __future__ import annotations
@@ -26,15 +27,15 @@ from streamlog.partitions.partitions import Partitions
 
 SERVICE: Final = "streamlog.cluster.v1.WatermarkService"
 INTERVAL_S: Final = 0.5
-"""Between two questions that no reader waits for."""
+"""The interval between polls while no reader is waiting for one."""
 LAG_S_MAX: Final = 2.0
-"""For an answer, and for the follower to get as far as an answer said."""
+"""The time limit for a response, and for the follower to reach the position that it reported."""
 LINGER_S: Final = 300.0
-"""A stream outlasts its readers: Kafka's come and go with each request."""
+"""How long a stream outlives its readers. Kafka's readers come and go with each request."""
 
 
 async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None:
-    """The leader's end."""
+    """Serve the leader's end of a watermark stream."""
     watched: dict[Partition, None] = {}
     changed: dict[Partition, None] = {}
 
@@ -70,7 +71,7 @@ async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None
 
 
 class Follower:
-    """A replica here in one term, with the bounds that its leader told last."""
+    """A local follower during one term, with the bounds that its leader last reported."""
 
     def __init__(self, partition: Partition) -> None:
         self.partition = partition
@@ -80,7 +81,10 @@ class Follower:
         self._due_end, self._due_s = 0, 0.0
 
     def serves(self, offset: int) -> bool:
-        """Else the reader belongs at the leader, which alone says what is out of range."""
+        """Return whether a reader at this offset may be served here.
+
+        Otherwise it must go to the leader, which alone decides what is out of range.
+        """
         partition, group = self.partition, self.partition.group
         return (
             not (self._is_closed or partition.removed or group.leader is None)
@@ -91,20 +95,20 @@ class Follower:
         )
 
     def lags(self) -> bool:
-        """It has not got to where the leader was LAG_S_MAX ago."""
+        """Return whether the follower has not reached the leader's position of LAG_S_MAX ago."""
         now_s = asyncio.get_running_loop().time()
         if self.partition.readable_end >= self._due_end:
             self._due_end, self._due_s = self.end, now_s + LAG_S_MAX
         return now_s >= self._due_s
 
     def close(self) -> None:
-        """Its readers go back to the leader."""
+        """Stop serving, and send the readers back to the leader."""
         self._is_closed = True
         self.partition.notify()
 
 
 class WatermarkStream:
-    """The followers' end, towards one node."""
+    """Polls one node for the watermarks of the partitions that local followers serve."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -112,14 +116,17 @@ class WatermarkStream:
         self._behind: dict[Follower, None] = {}
         self._request = pb.WatermarksRequest()
         self._answered: asyncio.Future[None] = self._loop.create_future()
-        """Of the request that is not sent yet."""
+        """Completes when the next request, which is not sent yet, has been answered."""
         self._wanted = asyncio.Event()
         self._used_s = self._loop.time()
         self.is_closed = False
 
     def follow(self, partition: Partition) -> tuple[Follower, asyncio.Future[None]]:
-        """The future is shared. When it is done, the follower has bounds that were the leader's after
-        this call, or is closed."""
+        """Return the partition's follower, and a future that is shared with other callers.
+
+        When the future is done, the follower is closed or has bounds that the leader had after this
+        call.
+        """
         key = partition.topic_id, partition.number
         follower = self._followers.get(key)
         if not follower or (follower.partition, follower.term) != (partition, partition.group.term):
@@ -130,7 +137,7 @@ class WatermarkStream:
         return follower, self._answered
 
     async def run(self, channel: Channel) -> None:
-        """Until the node does not answer, or nobody reads."""
+        """Poll until the node stops answering or the stream has no more readers."""
         try:
             with suppress(CallFailed, DecodeError, TimeoutError):
                 stream = channel.stream(f"/{SERVICE}/Watermarks")

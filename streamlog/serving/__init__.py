@@ -1,5 +1,11 @@
 """Building blocks that the request handlers of every service and protocol share.
 
-They turn internal errors into clients' errors, bound the memory held for clients, run the two
-halves of a stream, and page through lists. Nothing here knows about partitions.
+- `handlers` wraps a service's methods as handlers that take and return bytes.
+- `error_mapping` translates internal errors into the errors that clients receive.
+- `by_listener` binds a service to its caller's listener and permissions.
+- `budget` bounds the memory that is held for clients.
+- `duplex` runs both halves of a stream, and `results` sends results as they become ready.
+- `page_tokens` splits lists into pages.
+
+Nothing here knows about partitions.
 """

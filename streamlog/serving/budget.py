@@ -1,4 +1,4 @@
-"""A limit on the bytes that are held for clients. At the limit the taker waits, so nothing grows."""
+"""Limits the bytes that a node holds for clients. At the limit, callers wait for room."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class ByteBudget:
         """How often a taker had to wait."""
         self._shares = Shares(limit)
         self._waiters: dict[str, deque[tuple[int, asyncio.Future[None]]]] = {}
-        """By user, in the order of their turns. No queue is empty."""
+        """The waiting takers of each user, with users in turn order. No queue is empty."""
 
     @property
     def limit(self) -> int:
@@ -37,7 +37,7 @@ class ByteBudget:
 
     @property
     def has_waiters(self) -> bool:
-        """Somebody needs what others hold."""
+        """Whether any taker is waiting for room."""
         return bool(self._waiters)
 
     def fits(self, size: int, user: str = ANONYMOUS) -> bool:

@@ -1,5 +1,8 @@
-"""Services whose answers depend on the caller: they tell the addresses that clients of its listener can
-reach, and only of topics and groups that it may see."""
+"""Binds a service to its caller.
+
+Such a service returns only addresses that clients of the caller's listener can reach, and only
+topics and consumer groups that the caller may see.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,17 @@ from streamlog.model.shares import ANONYMOUS
 
 
 class ByListener:
-    """Of one kind; made for clients of the first listener who may do anything."""
+    """The base class of a service whose answers depend on the caller.
+
+    A new instance answers for the first listener, with all permissions.
+    """
 
     listener = CLIENTS
     permit = Permit()
     user = ANONYMOUS
 
     def at(self, listener: str) -> Self:
-        """The same service, for those who call by this listener."""
+        """Return the same service for callers on this listener."""
         if listener == self.listener:
             return self
         other = copy(self)
@@ -27,7 +33,7 @@ class ByListener:
         return other
 
     def for_call(self, call: Call) -> Self:
-        """The same service, with the listener, the permit and the user of this call."""
+        """Return a copy of the service with the listener, permit and user of this call."""
         other = copy(self)
         other.listener, other.permit, other.user = call.listener, call.permit, call.principal.user
         return other

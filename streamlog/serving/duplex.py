@@ -1,7 +1,7 @@
-"""The two halves of a streaming call, side by side.
+"""Runs the reader and the writer of a streaming call concurrently.
 
-One task reads what the client asks, another writes what it gets. Whichever fails ends the call at
-once: a writer that died must not leave a client waiting in a call where nothing comes any more.
+If either fails, the call ends at once. Otherwise a dead writer would leave the client waiting on a
+stream that never sends anything again.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from streamlog.serving.error_mapping import to_call_failed
 async def run_duplex(
     reader: Coroutine[Any, Any, None], writer: Coroutine[Any, Any, None], *, drain: bool
 ) -> None:
-    """Run both until the client has no more; with `drain` until the writer has ended, too.
+    """Run both until either ends. With `drain`, wait for the writer after the reader has ended.
 
-    Raises CallFailed for a StreamlogError of either, and whatever else they raise.
+    A StreamlogError from either is raised as CallFailed. Other exceptions pass through.
     """
     loop = asyncio.get_running_loop()
     reading, writing = loop.create_task(reader), loop.create_task(writer)

@@ -1,7 +1,7 @@
-"""Errors of the layers below, as clients see them: the one place where they are translated.
+"""Translates the errors of lower layers into the errors that clients receive.
 
-Inside streams an error is a `streamlog.v1.Error`; a call that fails as a whole ends with the
-canonical status code and google.rpc.Status details (ErrorInfo, RetryInfo).
+Within a stream, an error is a `streamlog.v1.Error`. A call that fails as a whole ends with the
+canonical status code and google.rpc.Status details (ErrorInfo and RetryInfo).
 """
 
 from __future__ import annotations
@@ -47,16 +47,16 @@ GROUP_REASONS: Final[Mapping[GroupReason, Reason]] = {
     GroupReason.TOO_MANY_GROUPS: Reason.TOO_MANY_GROUPS,
     GroupReason.TOO_MANY_COMMITS: Reason.TOO_MANY_COMMITS,
 }
-"""Refusals of consumer groups, as clients are told them: by the same names."""
+"""Maps each error of consumer groups to the public reason of the same name."""
 
 PARTITIONS_NAMED_MAX: Final = 100
-"""In the metadata of an error: it must fit into a trailer."""
+"""The maximum number of partitions in an error's metadata, which must fit into a trailer."""
 
 MessageT = TypeVar("MessageT", bound=Message)
 
 
 def to_streamlog_error(error: BaseException) -> StreamlogError:
-    """Any error as one with a stable reason; a defect becomes INTERNAL_ERROR and is logged."""
+    """Return the error with a stable reason. An unexpected one is logged, as INTERNAL_ERROR."""
     match error:
         case StreamlogError():
             return error
@@ -64,7 +64,7 @@ def to_streamlog_error(error: BaseException) -> StreamlogError:
             message = error.args[0] if error.args else str(error)
             return StreamlogError(GROUP_REASONS[error.reason], str(message), _values(error))
         case replication_errors.NotLeader():
-            # The caller knows the address of the leader and says so; this is the bare fact.
+            # Callers that know the leader's address add it themselves.
             reason = Reason.NOT_LEADER if error.leader else Reason.LEADER_NOT_AVAILABLE
             return StreamlogError(reason, str(error))
         case replication_errors.LeadershipLost():
@@ -97,8 +97,10 @@ def to_streamlog_error(error: BaseException) -> StreamlogError:
 
 
 def _values(error: GroupError) -> dict[str, str]:
-    """The offending value and the allowed range, and which partitions it is about, the first few:
-    "topic_id/partition" with commas between."""
+    """Return the error's metadata, with the invalid value and the allowed range.
+
+    The first affected partitions are listed as "topic_id/partition", separated by commas.
+    """
     values = dict(error.values)
     if error.partitions:
         named = error.partitions[:PARTITIONS_NAMED_MAX]
@@ -107,7 +109,7 @@ def _values(error: GroupError) -> dict[str, str]:
 
 
 def to_proto(error: StreamlogError) -> error_pb2.Error:
-    """For an answer inside a stream."""
+    """Convert an error for a response within a stream."""
     info = error.reason.info
     return error_pb2.Error(
         code=info.code,
@@ -121,7 +123,7 @@ def to_proto(error: StreamlogError) -> error_pb2.Error:
 
 
 def to_call_failed(error: StreamlogError) -> CallFailed:
-    """For a call that fails as a whole."""
+    """Convert an error for a call that fails as a whole."""
     info = error.reason.info
     return CallFailed(
         StatusCode(info.code),
@@ -131,7 +133,7 @@ def to_call_failed(error: StreamlogError) -> CallFailed:
 
 
 def parse(kind: type[MessageT], data: bytes) -> MessageT:
-    """The message in `data`. Raises StreamlogError(MALFORMED_MESSAGE)."""
+    """Parse a protobuf message. Raises StreamlogError(MALFORMED_MESSAGE)."""
     try:
         return kind.FromString(data)
     except DecodeError as error:

@@ -1,4 +1,4 @@
-"""Tokens that lead to the next page of a list by name (AIP-158): the last name, in base64."""
+"""Encodes the page tokens of lists sorted by name (AIP-158). A token is the last name in base64."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from streamlog.model.errors import Reason, StreamlogError
 
 
 def encode_token(name: str) -> str:
-    """The page after `name`."""
+    """Return the token of the page that begins after `name`."""
     return base64.urlsafe_b64encode(name.encode()).decode()
 
 
 def decode_token(token: str, call: str) -> str | None:
-    """The name after which to go on; None: from the beginning. Raises INVALID_REQUEST."""
+    """Return the name to continue after, or None for the first page. Raises INVALID_REQUEST."""
     if not token:
         return None
     try:
@@ -27,7 +27,7 @@ def decode_token(token: str, call: str) -> str | None:
 
 
 def page_size(asked: int, most: int) -> int:
-    """What a page holds; 0 asks for the most. Raises INVALID_REQUEST."""
+    """Return the page size to use, which is `most` if `asked` is 0. Raises INVALID_REQUEST."""
     if asked > most:
         raise StreamlogError(
             Reason.INVALID_REQUEST,

@@ -1,7 +1,7 @@
-"""The answering half of a stream whose requests each get one result, some time later.
+"""Sends the results of a stream whose requests each get one result at some later time.
 
-The call's own task reads. Results come from callbacks; a task that sends them exists only while there
-are some, and all that gather during one write leave in the next.
+The call's own task reads requests, and callbacks add results. A sender task exists only while there
+are results to send. All results that arrive during one write are sent together in the next.
 """
 
 from __future__ import annotations
@@ -19,16 +19,19 @@ from streamlog.model.errors import StreamlogError
 from streamlog.serving.error_mapping import to_call_failed
 
 WAITING_MAX: Final = 100_000
-"""With so many results that the client has not taken, no further request of it is read."""
+"""No further request is read while this many results are waiting to be sent."""
 
 ResultT = TypeVar("ResultT")
 
 
 class Results(Generic[ResultT]):
-    """Of one stream. Invariant: `_sender` exists while results wait, until the call ends."""
+    """Collects and sends the results of one stream.
+
+    Invariant: until the call ends, `_sender` exists whenever results are waiting.
+    """
 
     def __init__(self, stream: ServerStream, response: Callable[..., Message]) -> None:
-        """`response` is the class of the messages; they have a field `results`."""
+        """Take `response`, the class of the response messages, which has a field `results`."""
         self._stream, self._response = stream, response
         self._loop = asyncio.get_running_loop()
         self._waiting: list[ResultT] = []
@@ -36,13 +39,13 @@ class Results(Generic[ResultT]):
         self._sender: asyncio.Task[None] | None = None
         self._sent = Wakeup()
         self._call: asyncio.Timeout | None = None
-        """While the call lasts. A sender that fails lets it expire, which interrupts the reader."""
+        """Set during the call. A failed sender makes it expire, which interrupts the reader."""
         self._failure: Exception | None = None
 
     async def serve(self, reader: Awaitable[None]) -> None:
-        """Until the reader has ended, and every result that it expects is sent.
+        """Run the reader to its end, and wait until every expected result is sent.
 
-        Raises CallFailed for a StreamlogError, and whatever else reading or sending raises.
+        A StreamlogError is raised as CallFailed. Other errors of reading or sending pass through.
         """
         try:
             async with asyncio.timeout(None) as self._call:
@@ -58,17 +61,17 @@ class Results(Generic[ResultT]):
             await end(self._sender)
 
     async def receive(self) -> bytes | None:
-        """The next request, once there is room for its results."""
+        """Return the next request, once there is room for its results."""
         while len(self._waiting) >= WAITING_MAX:
             await self._sent.wait()
         return await self._stream.receive()
 
     def expect(self) -> None:
-        """One more result will be added."""
+        """Announce that one more result will be added."""
         self._unsent += 1
 
     def add(self, result: ResultT) -> None:
-        """Send it soon."""
+        """Queue a result for sending."""
         self._waiting.append(result)
         if self._sender is None and self._call is not None:
             self._sender = self._loop.create_task(self._send())

@@ -1,5 +1,8 @@
 """The wire protocols that a node serves, one folder each.
 
-A protocol decodes requests and encodes responses. It leaves the work to `partitions`, `groups`
-and `queues`, which all protocols share.
+- `native` is streamlog's own gRPC API.
+- `kafka` is Kafka's binary protocol.
+
+A protocol decodes requests and encodes responses. It leaves the work to `partitions`, `groups` and
+`queues`, which all protocols share.
 """

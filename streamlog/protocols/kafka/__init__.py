@@ -1,1 +1,13 @@
-"""Kafka's protocol, served by the same parts as the native one (docs/developers/kafka.md)."""
+"""Kafka's wire protocol, served by the same data plane and features as the native API.
+
+- `service` accepts connections, and `connection` runs the requests of each one in order.
+- `handshake` negotiates versions and logs clients in.
+- `frames` and `codec` encode and decode the generated `messages`.
+- `api` defines what a handler receives and returns.
+- `records`, `groups`, `share` and `admin` hold the handlers. They share `errors`, `topic_ids` and
+  `authorized_operations`.
+- `throttle` applies quotas, and uses `look_ahead` to notice waiting heartbeats.
+- `documentation` generates the reference page of APIs and versions.
+
+docs/developers/kafka.md explains the design.
+"""

@@ -1,4 +1,4 @@
-"""The form of an API: what its handler is made of, gets and gives."""
+"""Defines a Kafka API, and what its handler is built from, receives and returns."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
 
 
 class CloseConnection(Exception):
-    """The protocol has no other way to refuse this. The text is for the node's log."""
+    """Closes the connection, where the protocol has no other way to refuse. The text is logged."""
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """Of the node; all run before the first request, and until after the last."""
+    """The components of a node that handlers use. All of them run while requests are served."""
 
     settings: LiveSettings
     cluster: Cluster
@@ -52,22 +52,22 @@ class Parts:
 
 @dataclass(slots=True)
 class Request(Generic[MessageT]):
-    """One request of a connection."""
+    """A decoded request, with the state of its connection."""
 
     body: MessageT
     version: int
     call: Call
-    """With the connection's user, and the permit of the API's rule."""
+    """The call, with the connection's user and the permit for this API's rule."""
     software: str
-    """What the client library calls itself, if it does."""
+    """The name that the client library reported, or an empty string."""
     let_next_begin: Callable[[], None]
-    """For Produce: the connection's next Produce need not wait until this handler has ended."""
+    """Lets the connection's next Produce request start before this Produce handler ends."""
     redirects: Redirects
-    """For Fetch: of the connection."""
+    """The connection's redirects to followers, for Fetch."""
     share_consumer: ShareConsumer
-    """For share groups: of the connection."""
+    """The connection's share consumer, for the APIs of share groups."""
     reset_audit: ResetAudit
-    """For OffsetCommit: of the connection."""
+    """The connection's audit of offset resets, for OffsetCommit."""
     _methods: Mapping[str, tuple[str, UnaryHandler]]
     over_quota: StreamlogError | None = None
     """For Produce: the reason why none of its batches may be stored."""
@@ -94,17 +94,20 @@ class Request(Generic[MessageT]):
 
 @dataclass(frozen=True, slots=True)
 class Api(Generic[MessageT]):
-    """Key and versions are those of `request`; the rule is in `KAFKA_RULES`."""
+    """One Kafka API with its handler.
+
+    The `request` class defines its key and versions, and `KAFKA_RULES` has its access rule.
+    """
 
     request: type[MessageT]
     handler: Callable[[Request[MessageT]], Awaitable[Message | None]]
-    """None: the client expects no answer. It is cancelled when the connection ends."""
+    """Returns the response, or None if none is expected. It is cancelled with the connection."""
     refused: Callable[[Request[MessageT], StreamlogError], Message] | None = None
-    """The answer when the rule or the handler raises; without it the connection is closed."""
+    """Builds the response when the rule or the handler raises. If None, the connection closes."""
 
     @property
     def name(self) -> str:
-        """As Kafka has it."""
+        """The API's name in Kafka's protocol."""
         return self.request.__name__.removesuffix("Request")
 
 

@@ -1,4 +1,4 @@
-"""What a user may do with a resource, as the bit field of KIP-430."""
+"""Reports the operations that a user may perform on a resource, as the bit field of KIP-430."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import ANY, OPERATIONS, Operation, ResourceType
 
 DESCRIBE_CONFIGS: Final = 10
-"""Kafka's operation; here DESCRIBE includes it."""
+"""The number of a Kafka operation that is part of DESCRIBE here."""
 
 
 def authorized_operations(
     view: ClusterView, call: Call, resource_type: ResourceType, name: str = ANY
 ) -> int:
-    """Operations have the same numbers in both protocols."""
+    """Return the bit field. Operations have the same numbers in both protocols."""
     allowed = list(OPERATIONS[resource_type])
     if isinstance(call.permit, UserPermit):
         policy, identity = view.policy, call.permit.identity

@@ -1,4 +1,6 @@
-"""Kafka's messages as bytes, by the `wire` fields of the generated dataclasses. Big-endian.
+"""Encodes and decodes Kafka's messages, following the `wire` fields of the generated dataclasses.
+
+Numbers are big-endian.
 
 | kind | in older versions | in flexible versions (KIP-482) |
 |---|---|---|
@@ -9,8 +11,8 @@
 | structure that may be null | int8: -1, or 1 and the structure | the same |
 | end of a structure | | tagged fields: skipped when read, none written |
 
-Invariant: decoding makes at most ELEMENTS_MAX elements and one copy of the bytes; nothing is allocated
-on the word of a length.
+Invariant: decoding creates at most ELEMENTS_MAX elements and one copy of the bytes. Nothing is
+allocated merely because a length field asks for it.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from typing import Any, ClassVar, Final, TypeVar
 from streamlog.model.varint import varint
 
 ELEMENTS_MAX: Final = 65_536
-"""Of all arrays and tagged fields of a message together."""
+"""The limit on the total number of array elements and tagged fields in a message."""
 STRING_BYTES_MAX: Final = 2**15 - 1
 _NEVER: Final = 2**15
 _FORMATS: Final = {
@@ -42,7 +44,7 @@ _INT32: Final = struct.Struct(">i")
 
 
 class Malformed(Exception):
-    """The bytes are not the message. The text repeats none of them but lengths."""
+    """The bytes are not a valid message. The error's text quotes nothing from them but lengths."""
 
 
 class Message:
@@ -66,9 +68,12 @@ def wire(
     null_since: int = _NEVER,
     after: str = "",
 ) -> Any:
-    """A field; `kind` is a name of the table or a dataclass, or for an array a list of one. Bytes
-    are in no repr: records and secrets travel in them. `after` names the field that it follows on
-    the wire, if that is not the one before it in the class."""
+    """Declare a field of a message.
+
+    `kind` is a name from the table above, a dataclass, or a list of one of those for an array.
+    `after` names the preceding field on the wire, if that differs from the order in the class.
+    Fields of bytes are left out of the repr, because they carry records and secrets.
+    """
     metadata = {
         "kind": kind,
         "versions": range(since, before),
@@ -81,8 +86,11 @@ def wire(
 
 
 def encode(message: Message, version: int, header: bytes = b"") -> bytes:
-    """Without the fields that the version lacks. Where it has no null, None is written as empty. A
-    string is cut at STRING_BYTES_MAX: an error's text may quote one of that length."""
+    """Encode a message, without the fields that the version lacks.
+
+    None is written as empty where the version does not allow null. A string is truncated at
+    STRING_BYTES_MAX, because an error message may quote a string that is already that long.
+    """
     parts = [header]
     kind: type = type(message)
     _structure(kind, version, version in message.FLEXIBLE)[1](parts.append, message)
@@ -90,7 +98,7 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
 
 
 def encode_item(item: object, message: type[Message], version: int) -> bytes:
-    """A structure in an array of that message, where these bytes may stand in its place."""
+    """Encode one structure of an array in `message`. The bytes can replace it in that array."""
     parts: list[bytes] = []
     kind: type = type(item)
     _structure(kind, version, version in message.FLEXIBLE)[1](parts.append, item)
@@ -98,12 +106,12 @@ def encode_item(item: object, message: type[Message], version: int) -> bytes:
 
 
 def decode(kind: type[MessageT], version: int, data: bytes, at: int = 0) -> MessageT:
-    """What follows the message is ignored, as by Kafka. Raises Malformed."""
+    """Decode a message, and ignore trailing bytes as Kafka does. Raises Malformed."""
     return Reader(data, at).message(kind, version)
 
 
 class Reader:
-    """Goes through bytes. Everything here raises Malformed."""
+    """Reads values from bytes in sequence. Every method can raise Malformed."""
 
     __slots__ = ("at", "data", "elements")
 

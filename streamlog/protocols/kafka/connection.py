@@ -1,11 +1,13 @@
-"""One client's connection: its requests begin in order, and are answered in order.
+"""Runs one client's connection, whose requests start in order and are answered in order.
 
-Several Produce requests may be open, so that they wait for their commits together. Any other request
-runs alone, as in Kafka; so a connection holds at most one large answer.
+Several Produce requests may be in progress, so that they wait for their commits together. As in
+Kafka, any other request runs alone, so a connection holds at most one large response.
 
-Invariant: a frame is read only after its length and its API were allowed, except within the bounds of
-`look_ahead`. A request that waits for a quota holds none of the node's budgets for longer than a second.
-Invariant: after `close` no request begins and no answer leaves.
+Invariants:
+- A frame is read only after its length and its API were accepted, except within the bounds of
+  `look_ahead`.
+- A request that waits for a quota holds none of the node's budgets for longer than a second.
+- After `close`, no request starts and no response is sent.
 """
 
 from __future__ import annotations
@@ -42,30 +44,33 @@ SMALL_BYTES: Final = 64 << 10
 """The largest frame of a login. Frames up to this size never wait for the node's budgets."""
 OPEN_REQUESTS_MAX: Final = 128
 ELEMENT_BYTES: Final = 200
-"""What a decoded element and its part of the answer take."""
+"""The estimated memory for one decoded element and its part of the response."""
 IDLE_MS: Final = 600_000
-"""Clients expect this of a broker, and close theirs a minute earlier."""
+"""The idle timeout that clients expect of a Kafka broker. They disconnect a minute earlier."""
 HOLD_MS: Final = 10_000
-"""So long a frame may hold bytes of the node that others wait for."""
+"""How long a frame may hold part of a node's budget while others are waiting for it."""
 _OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"PR": "gRPC", b"GE": "HTTP"}
-"""By their first bytes, which no allowed length begins with."""
+"""Other protocols by their first two bytes, with which no allowed frame length begins."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """By the connections of a node."""
+    """The state that all Kafka connections of a node share."""
 
     settings: LiveSettings
     clock: Clock
     methods: Mapping[str, tuple[str, UnaryHandler]]
-    """Path and guarded handler of the native unary methods."""
+    """The path and the access-checked handler of each native unary method."""
     counted: Callable[[str], AbstractContextManager[None]]
     requests: ByteBudget
-    """From before a frame is read until the next may be; Produce has the broker's budget then."""
+    """Bounds large requests, from before a frame is read until the next one may be read.
+
+    After that, the data plane's budget covers a Produce request.
+    """
     answers: ByteBudget
-    """That clients have not taken yet. While it is overdrawn no Fetch begins."""
+    """Bounds the responses that clients have not read. No Fetch starts while it is overdrawn."""
     read_ahead_bytes: Counter[str] = field(default_factory=Counter)
-    """By user: what its throttled connections have read ahead."""
+    """The bytes that each user's throttled connections have read ahead."""
 
 
 @dataclass(slots=True)
@@ -81,7 +86,7 @@ class _Admitted:
 
 
 class Connection:
-    """From its first frame to its end."""
+    """Reads, admits, handles and answers the requests of one Kafka connection."""
 
     def __init__(
         self, stream: FramedStream, session: Session, handshake: Handshake, shared: Shared
@@ -95,7 +100,7 @@ class Connection:
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
         self._tasks = TaskOwner(self.close, handles_defects=True)
         self._last: asyncio.Task[None] | None = None
-        """Of the newest Produce request; it ends after all before it."""
+        """The task of the newest Produce request, which ends after all earlier ones."""
         self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
         self._is_handling = False
         self._user = ""
@@ -103,10 +108,13 @@ class Connection:
         self._held_since_ms: dict[ByteBudget, float] = {}
         self._end: BaseException | None = None
         self._running = asyncio.timeout(None)
-        """Made to expire, which interrupts `run` wherever it waits."""
+        """A timeout that `close` expires, to interrupt `run` wherever it is waiting."""
 
     async def run(self) -> str:
-        """Returns why the node ended it; nothing when the client did, or it was idle."""
+        """Serve the connection, and return why the node closed it.
+
+        The reason is empty if the client closed it or it was idle.
+        """
         try:
             async with self._running:
                 while (start := await self._frames.next_frame()) is not None:
@@ -124,13 +132,13 @@ class Connection:
         return "" if isinstance(self._end, CallFailed) else to_streamlog_error(self._end).message
 
     def close(self, why: BaseException) -> None:
-        """The first reason counts."""
+        """Close the connection. Only the first reason is kept."""
         if self._end is None:
             self._end = why
             self._running.reschedule(asyncio.get_running_loop().time())
 
     def close_if_overdue(self) -> None:
-        """To be called now and then."""
+        """Enforce the time limits on login, idleness and held memory. Call this periodically."""
         now_ms = self._shared.clock.monotonic_ms()
         login_ms = self._shared.settings.now.handshake_timeout_ms
         if self.session.must_log_in and now_ms - self._opened_ms > login_ms:
@@ -147,7 +155,7 @@ class Connection:
             raise CloseConnection(f"{user} has used up its share of open.connections")
 
     async def _take(self, size: int, key: int) -> None:
-        """Returns when the next frame may be read."""
+        """Handle one frame, and return when the next one may be read."""
         admitted = await self._admitted(size, key)
         api, usage, throttle = admitted.api, admitted.rule.usage, admitted.throttle
         overlaps = usage is Usage.PRODUCE
@@ -230,7 +238,7 @@ class Connection:
                 await settled(before)
             await self._send(admitted.rule, answer)
         except Exception as error:
-            self.close(error)  # Now: the next answer must not leave in the place of this one.
+            self.close(error)  # Close now, or the next response would take this one's position.
         self._open.give(cost + decoded)
 
     async def _handle(
@@ -288,7 +296,7 @@ class Connection:
 
     @contextmanager
     def _holding(self, budget: ByteBudget, size: int) -> Iterator[None]:
-        """Gives back what a frame that is not small has taken."""
+        """Track how long a large frame holds its budget, and release the bytes afterwards."""
         user = self._user
         if size > SMALL_BYTES:
             self._held_since_ms[budget] = self._shared.clock.monotonic_ms()

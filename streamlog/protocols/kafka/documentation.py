@@ -26,7 +26,7 @@ groups in 3.9. Clients that infer a Kafka release from ApiVersions, or use fixed
 
 
 def message_classes(suffix: str = "") -> list[type[Message]]:
-    """Those whose names end so."""
+    """Return the message classes whose names end with `suffix`."""
     return [
         each
         for module in iter_modules(messages.__path__, f"{messages.__name__}.")
@@ -36,7 +36,7 @@ def message_classes(suffix: str = "") -> list[type[Message]]:
 
 
 def render() -> str:
-    """The page."""
+    """Return the page as Markdown."""
     rows = []
     for kind in sorted(message_classes("Request"), key=lambda kind: kind.KEY):
         first, *later = kind.VERSIONS

@@ -1,7 +1,7 @@
-"""Kafka's error codes, and which one a reason becomes.
+"""Defines Kafka's error codes, and maps streamlog's reasons to them.
 
-Clients act on the code alone. So what may be repeated gets a code that they repeat, and what may have
-taken effect none that says it has not.
+Clients act on the code alone. So a retriable error must get a code that they retry, and a request
+that may have taken effect must never get a code that says it did not.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from streamlog.model.errors import Reason, StreamlogError
 
 
 class ErrorCode(IntEnum):
-    """Those that nodes answer."""
+    """The Kafka error codes that nodes return."""
 
     UNKNOWN_SERVER_ERROR = -1
     NONE = 0
@@ -150,7 +150,7 @@ _AT_COORDINATORS: Final = {
 
 
 def code_of(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
-    """`coordinator`: the request is one that clients send to a coordinator."""
+    """Return the error's Kafka code. Set `coordinator` for requests sent to a coordinator."""
     reason = error.reason
     if reason is Reason.PERMISSION_DENIED:
         return ErrorCode[f"{error.metadata.get('resource_type', 'CLUSTER')}_AUTHORIZATION_FAILED"]
@@ -160,8 +160,11 @@ def code_of(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
 
 
 def no_transactions(software: str) -> tuple[ErrorCode, str]:
-    """What makes this client library give up at once, and show the text. Java's drops the text of a
-    refused authorization; librdkafka repeats the request after anything else."""
+    """Return the code and text that make this client library give up at once and show the text.
+
+    The Java client drops the text of an authorization error, and librdkafka retries any other
+    error.
+    """
     text = "transactions are not supported yet: leave transactional.id unset"
     if software == "apache-kafka-java":
         return ErrorCode.UNSUPPORTED_VERSION, text

@@ -1,4 +1,4 @@
-"""The headers of requests and responses. On TCP an int32 length goes before each frame.
+"""Decodes request headers and encodes response headers. On TCP, an int32 length precedes a frame.
 
 | request | response |
 |---|---|
@@ -19,9 +19,9 @@ from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateResponse
 
 CLIENT_ID_BYTES_MAX: Final = 255
-"""The rest is dropped."""
+"""A longer client id is truncated."""
 PRODUCE_START_BYTES: Final = 33 << 10
-"""Enough for the longest client id, and for what `produce_terms` reads behind it."""
+"""A prefix that holds the longest client id and the fields that `produce_terms` reads after it."""
 _HEADER: Final = struct.Struct(">hhih")
 _TERMS: Final = struct.Struct(">hi")
 _TRANSACTIONAL_ID_SINCE: Final = 3
@@ -29,7 +29,7 @@ _TRANSACTIONAL_ID_SINCE: Final = 3
 
 @dataclass(slots=True)
 class Frame:
-    """A request, decoded."""
+    """A decoded request with its header."""
 
     version: int
     correlation_id: int
@@ -39,7 +39,10 @@ class Frame:
 
     @classmethod
     def decoded(cls, kind: type[Message], data: bytes) -> Frame:
-        """Raises Malformed. Only ApiVersions may have a version that is not served (KIP-511)."""
+        """Decode a request. Raises Malformed.
+
+        Only ApiVersions may have a version that is not served (KIP-511).
+        """
         reader = Reader(data)
         _, version, correlation_id, size = _HEADER.unpack(reader.take(_HEADER.size))
         client_id = reader.take(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
@@ -55,7 +58,7 @@ class Frame:
         return cls(version, correlation_id, client_id, body, reader.elements)
 
     def answer(self, response: Message) -> bytes | None:
-        """The frame of its response."""
+        """Encode the frame of this request's response."""
         version = self.version if self.version in response.VERSIONS else 0
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
         header = self.correlation_id.to_bytes(4, signed=True) + bytes(has_tags)
@@ -88,12 +91,12 @@ class BareToken(Frame):
     __slots__ = ()
 
     def answer(self, response: Message) -> bytes | None:
-        """A refusal has no frame: the connection is closed."""
+        """Return the next token, or None for a refusal, which only closes the connection."""
         assert isinstance(response, SaslAuthenticateResponse)
         return None if response.error_code else response.auth_bytes
 
 
 def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:
-    """As a client makes it."""
+    """Encode a request as a client would."""
     header = _HEADER.pack(body.KEY, version, correlation_id, len(client_id)) + client_id
     return encode(body, version, header + bytes(version in body.FLEXIBLE))

@@ -1,4 +1,4 @@
-"""How a connection begins: ApiVersions, and SASL, which may be repeated later (KIP-368).
+"""Serves ApiVersions and SASL, with which a connection begins. A login may be repeated (KIP-368).
 
 | mechanism | what the client sends | it is checked against |
 |---|---|---|
@@ -6,8 +6,8 @@
 | PLAIN, with TLS only | user and password (RFC 4616) | the same; or the password is an API key |
 | OAUTHBEARER | a JWT or an API key (RFC 7628) | as the token of a native call |
 
-Clients give up after a refused login. So what may pass, such as a provider that is not reached, closes
-the connection without an answer.
+Clients give up after a refused login. So a temporary failure, such as an unreachable identity
+provider, closes the connection without a response.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _FORMS: Final = {
 
 
 class Handshake:
-    """Of one connection."""
+    """Tracks the version negotiation and the login of one connection."""
 
     def __init__(
         self,
@@ -76,9 +76,9 @@ class Handshake:
         self.apis = {api.request.KEY: api for api in (*apis, *own)}
         self.software = ""
         self.mechanism = ""
-        """Of the login that is under way."""
+        """The SASL mechanism of the login in progress, or an empty string."""
         self.refusal = ""
-        """Why the connection ends after the answer."""
+        """If set, the reason to close the connection after the current response."""
         self._bare_client_id: str | None = None
         """The client id of SaslHandshake 0 while its login is under way; its tokens carry none."""
 

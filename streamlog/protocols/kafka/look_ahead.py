@@ -22,7 +22,7 @@ class LookAhead:
     """The incoming frames of one connection. It reads ahead only while `finds` runs."""
 
     def __init__(self, stream: FramedStream, clock: Clock, bytes_by_user: Counter[str]) -> None:
-        """All connections of a node share `bytes_by_user`."""
+        """Take `bytes_by_user`, which all connections of a node share."""
         self._stream, self._clock, self._bytes_by_user = stream, clock, bytes_by_user
         self._frames: deque[tuple[bytes, float]] = deque()
         """The frames that were read ahead, each with the time when it arrived."""
@@ -32,7 +32,7 @@ class LookAhead:
 
     @property
     def is_closed(self) -> bool:
-        """The client has gone. What it sent before can still be read."""
+        """Whether the client has disconnected. What it sent before can still be read."""
         return self._stream.is_closed
 
     @property

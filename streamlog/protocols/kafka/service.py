@@ -1,4 +1,4 @@
-"""What a node's Kafka listeners serve: the APIs of all folders here, and the watch over connections."""
+"""Composes Kafka's APIs into the service of a node's Kafka listeners, and tracks its connections."""
 
 from __future__ import annotations
 
@@ -30,14 +30,17 @@ from streamlog.serving.budget import ByteBudget
 METHOD: Final = "Connection"
 ANSWER_BYTES_MAX: Final = 256 << 20
 BEFORE_LOGIN_MAX: Final = 1_000
-"""Connections. For another one the oldest of the address that has the most is closed."""
+"""The limit on connections that have not logged in.
+
+At the limit, a new connection replaces the oldest one of the address that has the most.
+"""
 WATCH_MS: Final = 1_000
 
 _LOG = logging.getLogger(__name__)
 
 
 class KafkaService:
-    """Of one node."""
+    """Serves the Kafka connections of a node, and closes idle and revoked ones."""
 
     def __init__(
         self,
@@ -45,7 +48,7 @@ class KafkaService:
         access: Access,
         counted: Callable[..., AbstractContextManager[None]],
     ) -> None:
-        """`counted`: of the node's gate."""
+        """Take `counted`, with which the node's gate counts each connection and request."""
         self._access, self._counted = access, counted
         share_groups = ShareGroups(parts)
         self._apis = [
@@ -73,17 +76,17 @@ class KafkaService:
         }
         self._connections: dict[Connection, None] = {}
         self._before_login: dict[Connection, str] = {}
-        """With the address of each, oldest first; some may have logged in since."""
+        """Connections and their addresses, oldest first. Some may have logged in since."""
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
         settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
         parts.cluster.view.on_policy_changed(self._close_revoked)
 
     def service(self) -> Service:
-        """Its one stream is a connection."""
+        """Return the service for the listeners. Each of its streams is one connection."""
         return Service(SERVICE, {}, {METHOD: self._serve})
 
     async def watch(self) -> None:
-        """Until it is cancelled."""
+        """Close overdue connections periodically, until cancelled."""
         await run_rounds(self._close_overdue, lambda: WATCH_MS)
 
     async def _serve(self, stream: ServerStream) -> None:
@@ -134,7 +137,7 @@ class KafkaService:
 
 
 class _WholeFrames:
-    """`FramedStream` on a network that carries whole messages, as the simulated one."""
+    """Implements `FramedStream` on a network that carries whole messages, such as the simulator's."""
 
     def __init__(self, stream: ServerStream) -> None:
         self._stream, self.call, self.send = stream, stream.call, stream.send

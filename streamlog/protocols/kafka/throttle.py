@@ -35,8 +35,10 @@ from streamlog.protocols.kafka.messages.share_fetch import ShareFetchRequest
 from streamlog.protocols.kafka.share.state import CLOSE
 
 SHORT_PAUSE_MS: Final = 1_000
-"""The longest pause that anybody but a producer is told. Clients pause the whole connection, and
-some send their heartbeats on it."""
+"""The longest pause for any client but a producer.
+
+Clients pause the whole connection, and some send their heartbeats on it.
+"""
 PAUSE_MS_MAX: Final = 2**31 - 1
 PRODUCE_WAIT_MS_MAX: Final = 10_000
 EARLY_MS: Final = 5_000
@@ -48,7 +50,7 @@ UNACKNOWLEDGED_DEBT_BYTES_MAX: Final = 16 << 20
 
 
 class Throttle:
-    """The place of one connection in each of its user's quotas."""
+    """Tracks one connection's turn in each of its user's quotas, and delays its requests."""
 
     def __init__(
         self, quotas: UserQuotas, frames: LookAhead, keep_alive_keys: Collection[int], clock: Clock
@@ -59,7 +61,7 @@ class Throttle:
         self._paused_until_ms = 0.0
         self._refusing_until_ms = 0.0
         self.has_member = False
-        """The connection has carried a request that keeps a member or a lease alive."""
+        """Whether the connection has carried a request that keeps a member or a lease alive."""
 
     async def admit_produce(self, size_bytes: int) -> StreamlogError | None:
         """Wait for the turn of the next frame, a Produce request. Return its refusal, or None.
@@ -130,7 +132,7 @@ class Throttle:
             await asyncio.sleep(LOOK_MS / 1_000)
 
     async def _wait(self, usage: Usage, until_ms: float) -> None:
-        """Wait for the turn, but not beyond this time, and not in the way of a member."""
+        """Wait for the turn, but stop at `until_ms` or when the wait could delay a heartbeat."""
         while (wait_ms := min(self._longest(usage)[0], until_ms - self._now_ms())) > 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(1, min(wait_ms, LOOK_MS)) / 1_000):

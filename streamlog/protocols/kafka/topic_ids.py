@@ -12,17 +12,17 @@ NO_UUID: Final = bytes(16)
 
 
 def uuid_of(view: ClusterView, topic_id: int) -> bytes:
-    """Also of a topic that was deleted."""
+    """Return a topic's id in Kafka's form. This also works for a deleted topic."""
     return topic_uuid(view.cluster_id, topic_id)
 
 
 def topic_id_of(view: ClusterView, uuid: bytes) -> int | None:
-    """None: it is not of this cluster."""
+    """Return the native topic id, or None if the UUID is not from this cluster."""
     topic_id = int.from_bytes(uuid[8:])
     return topic_id if uuid == uuid_of(view, topic_id) else None
 
 
 def topic_of(view: ClusterView, uuid: bytes) -> Topic | None:
-    """None: this node knows no such topic."""
+    """Return the topic with this UUID, or None if this node does not know it."""
     topic_id = topic_id_of(view, uuid)
     return None if topic_id is None else view.topic_by_id(topic_id)

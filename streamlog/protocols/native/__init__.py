@@ -1,4 +1,9 @@
 """The native gRPC API, with one folder or module for each service.
 
-Consumer groups and queues keep their services in their own packages, and `api` composes them all.
+- `log` produces and fetches batches (LogService).
+- `records` publishes and subscribes to single records (RecordService).
+- `admin` administers topics and nodes (AdminService).
+- `access` administers users and permissions (AccessService).
+- `metadata` describes the cluster for LogService and AdminService.
+- `api` composes all services, including those that `groups` and `queues` define.
 """

@@ -1,4 +1,4 @@
-"""AccessService: changes go to the cluster, answers come from this node's view of it."""
+"""Serves AccessService. Changes go to the cluster, and reads use this node's metadata."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DECISIONS_MAX: Final = 10_000
 
 
 class AccessService:
-    """Administration of users, API keys, roles, ACLs and quotas."""
+    """Administers users, API keys, roles, ACLs and quotas."""
 
     def __init__(self, cluster: Cluster, authentication: str, login: StreamHandler) -> None:
         self._cluster, self._view, self._authentication = cluster, cluster.view, authentication
@@ -49,7 +49,7 @@ class AccessService:
         return {} if self._view.state is None else self._view.state.access
 
     async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> pb.WhoAmIResponse:
-        """Whom the node takes the caller for."""
+        """Return the caller's identity and roles."""
         response = pb.WhoAmIResponse(
             principal=str(call.principal), authentication=self._authentication
         )
@@ -60,7 +60,7 @@ class AccessService:
         return response
 
     async def describe(self, request: pb.DescribeAccessRequest) -> pb.DescribeAccessResponse:
-        """A page of entries by key (AIP-158)."""
+        """Return a page of entries, sorted by key (AIP-158)."""
         size = page_size(request.page_size, ENTRIES_PER_CALL_MAX)
         after, entries = decode_token(request.page_token, "DescribeAccess") or "", self._entries
         rest = sorted(key for key in entries if key > after)
@@ -70,7 +70,7 @@ class AccessService:
         )
 
     async def alter(self, call: Call, request: pb.AlterAccessRequest) -> pb.AlterAccessResponse:
-        """Committed when it returns, and in force on every node that it does not name."""
+        """Commit the change. It is in force on every node that the response does not list."""
         if not 1 <= (count := len(request.put) + len(request.remove)) <= ENTRIES_PER_CALL_MAX:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
@@ -92,7 +92,7 @@ class AccessService:
         )
 
     async def check(self, request: pb.CheckAccessRequest) -> pb.CheckAccessResponse:
-        """What calls would be told, and why."""
+        """Return which operations would be allowed on a resource, and why."""
         if int(request.resource_type) not in OPERATIONS:
             allowed = ", ".join(f"{each.value} ({each.name.lower()})" for each in ResourceType)
             raise StreamlogError(

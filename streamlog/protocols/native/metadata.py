@@ -1,4 +1,4 @@
-"""What any node tells about the cluster: protocol version, nodes, topics, partitions, leaders."""
+"""Describes the cluster to clients: its protocol version, nodes, topics, partitions and leaders."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class MetadataService(ByListener):
     def get_metadata(
         self, request: log_service_pb2.GetMetadataRequest
     ) -> log_service_pb2.GetMetadataResponse:
-        """Nodes and topics; an unknown topic gets an entry with an error."""
+        """Return nodes and topics. An unknown topic gets an entry with an error."""
         if request.all_topics and request.topics:
             raise StreamlogError(
                 Reason.INVALID_REQUEST, "all_topics is set, so topics must be empty"
@@ -90,7 +90,7 @@ class MetadataService(ByListener):
         )
 
     def find_topic(self, name: str) -> Topic:
-        """The topic of that name. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
+        """Return the topic with this name. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
         topic = self._view.topic(name)
         if topic is None:
             check_topic_name(name)
@@ -105,11 +105,11 @@ class MetadataService(ByListener):
             return log_service_pb2.TopicMetadata(name=name, error=to_proto(error))
 
     def _batch_bytes_max(self, allowed: int) -> int:
-        """Of what is allowed, what fits in a message to this node."""
+        """Limit an allowed batch size to what fits into a message to this node."""
         return min(allowed, self._settings.now.message_bytes)
 
     def topic_metadata(self, topic: Topic) -> log_service_pb2.TopicMetadata:
-        """A topic with the leaders that this node knows of."""
+        """Describe a topic, with the leaders that this node knows."""
         message = log_service_pb2.TopicMetadata(
             name=topic.name,
             topic_id=topic.topic_id,
@@ -149,7 +149,7 @@ class MetadataService(ByListener):
         ]
 
     def describe_cluster(self) -> admin_service_pb2.DescribeClusterResponse:
-        """Nodes and counts, for operators."""
+        """Return the nodes and the cluster's totals, for operators."""
         live = self._host.live_nodes()
         leader = known_leader(self._host, self._node_id, METADATA_GROUP, live)
         topics = self._view.topics()
@@ -179,6 +179,6 @@ class MetadataService(ByListener):
 
 
 def _oldest_ms(config: TopicConfig) -> int:
-    """How old a record may be that arrives and stays; 0: as old as it likes."""
+    """Return the greatest age at which a new record is still retained, or 0 for no limit."""
     keeps_all = config.retention_ms == UNLIMITED or config.message_timestamp_type == "append"
     return 0 if keeps_all else config.retention_ms

@@ -1,6 +1,6 @@
-"""DescribeAcls, CreateAcls and DeleteAcls.
+"""Serves DescribeAcls, CreateAcls and DeleteAcls.
 
-A request is carried out whole or not at all: a grant must not take effect without the denial that came
+A request is applied atomically, because a grant must not take effect without the denial that came
 with it.
 """
 
@@ -23,11 +23,11 @@ from streamlog.v1.access_service_pb2 import AlterAccessRequest, AlterAccessRespo
 
 CLUSTER_NAME: Final = "kafka-cluster"
 WHICHEVER: Final = 1
-"""In each number of a filter."""
+"""The value that matches anything in a numeric field of a filter."""
 MATCH, LITERAL, PREFIXED = 2, 3, 4
 DENY, ALLOW = 2, 3
 IDEMPOTENT_WRITE: Final = 12
-"""Every user has it, so a grant is not stored."""
+"""Every user has this permission, so a grant of it is not stored."""
 
 
 class _Binding(NamedTuple):
@@ -45,7 +45,7 @@ class _Binding(NamedTuple):
 async def describe_acls(
     parts: Parts, request: Request[describe.DescribeAclsRequest]
 ) -> describe.DescribeAclsResponse:
-    """By resource."""
+    """Return the matching ACLs, grouped by resource."""
     found = sorted(each for each in _bindings(parts) if _matches(request.body, each))
     resources = [
         describe.DescribeAclsResource(*resource, [describe.AclDescription(*b[3:]) for b in group])
@@ -55,7 +55,7 @@ async def describe_acls(
 
 
 async def create_acls(request: Request[create.CreateAclsRequest]) -> create.CreateAclsResponse:
-    """One that exists is no error."""
+    """Create the ACLs. It is not an error if one already exists."""
     creations = request.body.creations
     if acls := [
         _acl(each)
@@ -70,7 +70,7 @@ async def create_acls(request: Request[create.CreateAclsRequest]) -> create.Crea
 def none_created(
     request: Request[create.CreateAclsRequest], error: StreamlogError
 ) -> create.CreateAclsResponse:
-    """Each entry has the error."""
+    """Return a response in which every entry has the error."""
     result = create.AclCreationResult(
         code_of(error), f"for all ACLs of the request: {error.message}"
     )
@@ -80,7 +80,7 @@ def none_created(
 async def delete_acls(
     parts: Parts, request: Request[delete.DeleteAclsRequest]
 ) -> delete.DeleteAclsResponse:
-    """An ACL is listed for the first filter that matches it."""
+    """Delete the matching ACLs, and list each under the first filter that matches it."""
     left, results = _bindings(parts), []
     call = AlterAccessRequest()
     for wanted in request.body.filters:
@@ -97,7 +97,7 @@ async def delete_acls(
 def none_deleted(
     request: Request[delete.DeleteAclsRequest], error: StreamlogError
 ) -> delete.DeleteAclsResponse:
-    """Each filter has the error."""
+    """Return a response in which every filter has the error."""
     results = [failed(delete.DeleteAclsFilterResult(), error)] * len(request.body.filters)
     return delete.DeleteAclsResponse(filter_results=results)
 

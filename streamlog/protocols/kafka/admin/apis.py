@@ -1,4 +1,4 @@
-"""The APIs of metadata and administration."""
+"""Lists Kafka's APIs for metadata and administration, with their handlers."""
 
 from functools import partial
 
@@ -73,7 +73,6 @@ from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 
 
 def apis(parts: Parts, access: Access) -> list[AnyApi]:
-    """Of one node."""
     log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
     return [
         Api(MetadataRequest, partial(metadata.metadata, parts, log_limit)),

@@ -1,4 +1,4 @@
-"""DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. The settings of nodes are read-only."""
+"""Serves DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. Node settings are read-only."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _TYPES: Final = {
     6: (".ratio",),  # Double.
     7: (".policy", ".throttled.replicas"),  # List.
 }
-"""Kafka's types of values, by how the names of their settings end."""
+"""Kafka's value types, each with the suffixes of the setting names that have that type."""
 _POLICY: Final = "cleanup.policy"
 _NODE_KEYS: Final = {
     "auto.create.topics.enable": "auto.create.topics",
@@ -106,7 +106,10 @@ def _config(name: str, value: str, source: int, *, read_only: bool = False) -> C
 async def describe_configs(
     parts: Parts, request: Request[describe.DescribeConfigsRequest]
 ) -> describe.DescribeConfigsResponse:
-    """The broker "" stands for what was set for all brokers while they ran: nothing."""
+    """Describe the settings of topics and of this node.
+
+    The broker name "" asks for Kafka's dynamic cluster-wide defaults, of which there are none.
+    """
     results = []
     for (kind, name), (wanted, *_) in grouped(request.body.resources, _resource).items():
         results.append(result := describe.DescribeConfigsResult(0, None, kind, name))
@@ -129,7 +132,7 @@ async def describe_configs(
 async def alter_configs(
     parts: Parts, request: Request[whole.AlterConfigsRequest]
 ) -> whole.AlterConfigsResponse:
-    """What is not named returns to its default."""
+    """Replace each resource's settings. Settings that are not named return to their defaults."""
     results = []
     for (kind, name), entries in grouped(request.body.resources, _resource).items():
         results.append(result := whole.AlterConfigsResourceResponse(0, None, kind, name))
@@ -145,7 +148,7 @@ async def alter_configs(
 async def incremental_alter_configs(
     parts: Parts, request: Request[incremental.IncrementalAlterConfigsRequest]
 ) -> incremental.IncrementalAlterConfigsResponse:
-    """All changes of a resource, or none."""
+    """Apply the changes of each resource atomically."""
     results = []
     for (kind, name), entries in grouped(request.body.resources, _resource).items():
         results.append(result := incremental.AlterConfigsResourceResponse(0, None, kind, name))

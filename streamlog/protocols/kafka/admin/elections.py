@@ -1,6 +1,6 @@
-"""ElectLeaders: hands partitions to their preferred leaders now, instead of at the next round.
+"""Serves ElectLeaders, which returns partitions to their preferred leaders immediately.
 
-Only a partition's leader can hand it over, so the node that took the request calls that leader.
+Only a partition's leader can hand it over, so the node that received the request calls that leader.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ _Election = tuple[str, Partition, PartitionResult]
 
 
 class Elections:
-    """Both ends of ElectLeaders on one node."""
+    """Serves ElectLeaders, and hands over this node's partitions when another node asks."""
 
     def __init__(self, parts: Parts, access: Access) -> None:
         self._parts, self._access = parts, access
         parts.data.leader_calls.register(_METHOD, Empty, self._hand_over)
 
     async def elect(self, request: Request[ElectLeadersRequest]) -> ElectLeadersResponse:
-        """An answer for all partitions leaves out those that need no election, as in Kafka."""
+        """Hold the elections. As in Kafka, an answer for all partitions omits those needing none."""
         body = request.body
         if body.election_type not in (PREFERRED, UNCLEAN):
             raise invalid(f"the election type is {body.election_type}; use 0 (preferred) or 1")
@@ -134,7 +134,7 @@ class Elections:
                     await asyncio.sleep(POLL_S)
 
     async def _hand_over(self, replica: Replica, _: Empty) -> Empty:
-        """Runs on the partition's leader."""
+        """Transfer leadership to the preferred leader. This runs on the current leader."""
         if not await self._parts.cluster.leadership.elect_preferred_leader(replica.group):
             why = "the preferred leader is down, out of service, or has not caught up"
             raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
@@ -142,7 +142,7 @@ class Elections:
 
 
 def refused(request: Request[ElectLeadersRequest], error: StreamlogError) -> ElectLeadersResponse:
-    """The error is repeated for each partition, because version 0 has none for the whole request."""
+    """Return the error for each partition, because version 0 has no field for the whole request."""
     topics = [
         ReplicaElectionResult(
             each.topic, [failed(PartitionResult(n), error) for n in each.partitions]

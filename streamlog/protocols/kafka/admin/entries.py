@@ -1,4 +1,4 @@
-"""Requests whose entries are carried out one after the other, and refused each by itself."""
+"""Helpers for requests whose entries run in sequence and fail independently."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from streamlog.protocols.kafka.errors import ErrorCode, code_of
 
 
 class Result(Protocol):
-    """Of an entry, or of a whole request."""
+    """The error fields of an entry's result, or of a whole response."""
 
     error_code: int
     error_message: str | None
@@ -24,18 +24,18 @@ ResultT = TypeVar("ResultT", bound=Result)
 
 
 def invalid(text: str) -> StreamlogError:
-    """For what Kafka's protocol can say and ours can not."""
+    """Return an INVALID_REQUEST error, for a request that has no native equivalent."""
     return StreamlogError(Reason.INVALID_REQUEST, text)
 
 
 def failed(result: ResultT, error: StreamlogError) -> ResultT:
-    """The result, with the error in it."""
+    """Put the error into the result, and return the result."""
     result.error_code, result.error_message = code_of(error), error.message
     return result
 
 
 def as_a_whole(response: Callable[[], ResultT]) -> Callable[[Any, StreamlogError], ResultT]:
-    """`Api.refused`, where the response has an error of its own."""
+    """Return an `Api.refused` function for a response that has its own error fields."""
     return lambda _, error: failed(response(), error)
 
 
@@ -43,7 +43,7 @@ def as_a_whole(response: Callable[[], ResultT]) -> Callable[[Any, StreamlogError
 async def refusing(
     result: Result, if_invalid: ErrorCode = ErrorCode.INVALID_REQUEST
 ) -> AsyncIterator[None]:
-    """Lets the event loop do other work first, and puts a StreamlogError into the result."""
+    """Yield to the event loop, run the block, and put its StreamlogError into the result."""
     await asyncio.sleep(0)
     try:
         yield
@@ -53,7 +53,7 @@ async def refusing(
 
 
 def grouped(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[KeyT, list[EntryT]]:
-    """In the order of their first appearance."""
+    """Group entries by key, with the keys in the order of their first appearance."""
     groups: dict[KeyT, list[EntryT]] = {}
     for entry in entries:
         groups.setdefault(key(entry), []).append(entry)
@@ -61,7 +61,7 @@ def grouped(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[Ke
 
 
 def only(name: str, entries: list[EntryT]) -> EntryT:
-    """The one entry of a group. Raises INVALID_REQUEST."""
+    """Return the only entry for a name. Raises INVALID_REQUEST if there are several."""
     if len(entries) > 1:
         raise invalid(f"{name[:255]!r} is named {len(entries)} times in the request: name it once")
     return entries[0]

@@ -54,14 +54,14 @@ def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool
 
 
 def _was_never_led(parts: Parts, partition: Partition) -> bool:
-    """As far as this node knows. Every leader begins its term with an entry in the log."""
+    """Return whether this node knows of no past leader. Every leader appends a first entry."""
     replica = parts.raft.groups.get(partition.group_id)
     is_empty = replica is None or replica.log.end.end == 0
     return is_empty and parts.raft.leader_of(partition.group_id) is None
 
 
 def _can_elect(parts: Parts, partition: Partition) -> bool:
-    """A deleted partition, or one with at most half of its replicas on live nodes, cannot."""
+    """Return whether the partition exists and has a majority of its replicas on live nodes."""
     if parts.cluster.view.topic_by_id(partition.topic_id) is None:
         return False
     live = parts.raft.live_nodes()

@@ -1,5 +1,7 @@
-"""Metadata and DescribeCluster, as this node knows them. It names itself as the controller: every node
-takes changes."""
+"""Serves Metadata and DescribeCluster from this node's view of the cluster.
+
+The node names itself as the controller, because every node accepts changes.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +50,7 @@ from streamlog.protocols.kafka.topic_ids import NO_UUID, topic_of, uuid_of
 from streamlog.v1 import admin_service_pb2 as pb
 
 CREATE_MS: Final = 1_000
-"""For so long a request creates topics; the client asks again for the rest."""
+"""How long one request may spend creating topics. The client asks again for the rest."""
 _BROKERS, _CONTROLLERS = 1, 2
 
 _LOG = logging.getLogger(__name__)
@@ -69,7 +71,7 @@ def brokers(
 async def describe_cluster(
     parts: Parts, request: Request[DescribeClusterRequest]
 ) -> DescribeClusterResponse:
-    """For every user, as Metadata tells the same."""
+    """Describe the cluster to any user, because Metadata reveals the same."""
     view, call = parts.cluster.view, request.call
     if request.body.endpoint_type != _BROKERS:
         return DescribeClusterResponse(
@@ -179,7 +181,7 @@ class _Lookup:
         return topic or refusal
 
     def _log_not_created(self, name: str) -> None:
-        """Clients only report an unknown topic, and many wait for it forever."""
+        """Log a hint, because clients only report an unknown topic, and many wait forever."""
         call = self._request.call
         if self._log_limit.allows(address_of(call), name):
             hint = "create the topic, or set auto.create.topics = true on every node"
@@ -247,7 +249,7 @@ class Describer:
         return answer
 
     def _encoded_partition(self, partition: Partition, leader_id: int, version: int) -> bytes:
-        """Partitions with the same leader and nodes differ only in their number."""
+        """Encode a partition, reusing the bytes of one that differs only in its number."""
         nodes = [each.node_id for each in partition.replicas]
         alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
         if (data := self._encoded.get(alike)) is None:
@@ -256,7 +258,7 @@ class Describer:
         return data[:2] + partition.number.to_bytes(4) + data[6:]
 
     def partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
-        """Replicas on live nodes count as in sync, unless they are still being added."""
+        """Describe a partition. Replicas on live nodes are in sync, unless they are being added."""
         nodes, adding = all_nodes(partition), adding_nodes(partition)
         in_sync = self._live.difference(adding) | {leader_id} if adding else self._live
         return MetadataResponsePartition(

@@ -1,4 +1,4 @@
-"""DescribeQuorum: the Raft group of the cluster's metadata, under the name of Kafka's metadata log."""
+"""Serves DescribeQuorum, which presents the metadata's Raft group as Kafka's metadata log."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _EPOCHS: Final = 2**31
 async def describe_quorum(
     parts: Parts, request: Request[quorum.DescribeQuorumRequest]
 ) -> quorum.DescribeQuorumResponse:
-    """Any node answers. Only partition 0 of the metadata topic has a quorum."""
+    """Describe the quorum, on any node. Only partition 0 of the metadata topic has one."""
     asked = [(t.topic_name, p.partition_index) for t in request.body.topics for p in t.partitions]
     if asked != [(METADATA_TOPIC, 0)]:
         why = f"ask for partition 0 of {METADATA_TOPIC}, and for nothing else"
@@ -42,8 +42,11 @@ async def describe_quorum(
 
 
 async def _metadata_partition(parts: Parts) -> quorum.PartitionData:
-    """Only the leader knows how far each replica is, so this node asks all of them whether they have
-    what it knows to be committed. A replica that does not confirm it has an unknown position."""
+    """Describe the replicas of the metadata.
+
+    Only the leader knows each replica's position, so this node asks all of them whether they have
+    what it knows to be committed. A replica that does not confirm that has an unknown position.
+    """
     host, offset = parts.raft, parts.cluster.view.metadata_offset
     group = host.groups.get(METADATA_GROUP)
     leader = known_leader(host, parts.settings.now.node_id, METADATA_GROUP)

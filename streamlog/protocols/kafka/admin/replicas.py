@@ -1,4 +1,4 @@
-"""Where replicas are: DescribeLogDirs, ListPartitionReassignments, AlterPartitionReassignments."""
+"""Serves DescribeLogDirs, ListPartitionReassignments and AlterPartitionReassignments."""
 
 from __future__ import annotations
 
@@ -17,16 +17,19 @@ from streamlog.protocols.kafka.messages import list_partition_reassignments as m
 from streamlog.v1 import admin_service_pb2 as pb
 
 LOG_DIR: Final = "/data"
-"""Stands for the data directory, whose path node code does not know."""
+"""A placeholder for the data directory, whose path node code does not know."""
 
 
 def all_nodes(partition: Partition) -> list[NodeId]:
-    """Those that shall hold it, then those that it leaves."""
+    """Return the partition's target nodes, followed by the nodes that it is leaving."""
     return list({each.node_id: None for each in partition.replicas + partition.leaving})
 
 
 def adding_nodes(partition: Partition) -> list[NodeId]:
-    """While it moves, those that were placed last. Only its leader knows how far they are."""
+    """Return the nodes that a move is adding, taken to be those that were assigned last.
+
+    Only the partition's leader knows their real progress.
+    """
     placed = partition.placed_offsets
     if not partition.moving or min(placed) == max(placed):
         return []
@@ -34,7 +37,7 @@ def adding_nodes(partition: Partition) -> list[NodeId]:
 
 
 def assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.PartitionAssignment:
-    """Raises INVALID_REQUEST."""
+    """Build a native assignment. Raises INVALID_REQUEST for a negative number."""
     if (lowest := min([partition, *nodes])) < 0:
         raise invalid(f"an assignment names {lowest}; partitions and nodes are not negative")
     return pb.PartitionAssignment(topic=topic, partition=partition, node_ids=nodes)
@@ -43,7 +46,7 @@ def assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.Partition
 async def describe_log_dirs(
     request: Request[dirs.DescribeLogDirsRequest],
 ) -> dirs.DescribeLogDirsResponse:
-    """Of this node."""
+    """Describe the replicas on this node."""
     call, named = pb.DescribeReplicasRequest(), request.body.topics
     try:
         held = await request.native("DescribeReplicas", call, pb.DescribeReplicasResponse)
@@ -64,7 +67,7 @@ async def describe_log_dirs(
 async def list_reassignments(
     parts: Parts, request: Request[moves.ListPartitionReassignmentsRequest]
 ) -> moves.ListPartitionReassignmentsResponse:
-    """All moves, whoever began them."""
+    """List the moves in progress, including those that no Kafka client started."""
     state, named = parts.cluster.view.state, request.body.topics
     assert state is not None
     wanted = {(each.name, number) for each in named or () for number in each.partition_indexes}
@@ -88,7 +91,7 @@ async def alter_reassignments(
     parts: Parts,
     request: Request[alter.AlterPartitionReassignmentsRequest],
 ) -> alter.AlterPartitionReassignmentsResponse:
-    """Returns when the moves are committed; the copies follow."""
+    """Start the moves, and return when they are committed. The data is copied afterwards."""
     topics = []
     for topic in request.body.topics:
         results = []

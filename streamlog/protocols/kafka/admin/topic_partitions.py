@@ -1,4 +1,4 @@
-"""DescribeTopicPartitions: what Metadata says about topics, in pages (KIP-966). It creates no topic."""
+"""Serves DescribeTopicPartitions (KIP-966), a paged form of Metadata that creates no topics."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _Described = DescribeTopicPartitionsResponseTopic
 async def describe_topic_partitions(
     parts: Parts, request: _Request
 ) -> DescribeTopicPartitionsResponse:
-    """Topics come in the order of their names. A request that names none asks for all."""
+    """Return a page of topics, sorted by name. A request that names none asks for all."""
     body, call, view = request.body, request.call, parts.cluster.view
     names = {each.name for each in body.topics or listed_topics(view, call.permit)}
     cursor = body.cursor or Cursor()
@@ -95,6 +95,6 @@ async def _described(
 
 
 def refused(request: _Request, error: StreamlogError) -> DescribeTopicPartitionsResponse:
-    """Each named topic gets the error."""
+    """Return a response in which every named topic has the error."""
     topics = [_Described(code_of(error), each.name) for each in request.body.topics]
     return DescribeTopicPartitionsResponse(topics=topics)

@@ -1,4 +1,4 @@
-"""CreateTopics, CreatePartitions, DeleteTopics and DeleteRecords."""
+"""Serves CreateTopics, CreatePartitions, DeleteTopics and DeleteRecords."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ from streamlog.v1.log_service_pb2 import (
 )
 
 DEFAULT: Final = -1
-"""As a count."""
+"""The partition count or replication factor that asks for the default."""
 END: Final = -1
-"""As an offset."""
+"""The offset that stands for the end of a partition."""
 SPREAD_MS: Final = 1_000
 FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 
@@ -39,7 +39,7 @@ FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 async def create_topics(
     parts: Parts, request: Request[create.CreateTopicsRequest]
 ) -> create.CreateTopicsResponse:
-    """With what each topic has then."""
+    """Create the topics, and return the size and settings of each."""
     results = []
     for name, entries in grouped(request.body.topics, lambda each: each.name).items():
         results.append(result := create.CreatableTopicResult(name))
@@ -67,7 +67,7 @@ async def create_topics(
 async def _create(
     request: Request[create.CreateTopicsRequest], call: pb.CreateTopicRequest
 ) -> TopicMetadata:
-    """Afterwards `call.config` has the overrides that the topic stores."""
+    """Create one topic, and leave in `call.config` the overrides that it stores."""
     try:
         return (await request.native("CreateTopic", call, pb.CreateTopicResponse)).topic
     except StreamlogError as error:
@@ -105,7 +105,7 @@ def _creation(parts: Parts, wanted: create.CreatableTopic) -> pb.CreateTopicRequ
 async def create_partitions(
     parts: Parts, request: Request[grow.CreatePartitionsRequest]
 ) -> grow.CreatePartitionsResponse:
-    """`count` is what the topic shall have in all."""
+    """Add partitions until each topic has `count` in total."""
     results = []
     for name, entries in grouped(request.body.topics, lambda each: each.name).items():
         results.append(result := grow.CreatePartitionsTopicResult(name))
@@ -131,7 +131,7 @@ def _if_invalid(assignments: Sequence[object] | None) -> ErrorCode:
 async def delete_topics(
     parts: Parts, request: Request[delete.DeleteTopicsRequest]
 ) -> delete.DeleteTopicsResponse:
-    """By name or by id. Who may not delete a topic is not told its name."""
+    """Delete topics by name or by id. A user who may not delete a topic does not learn its name."""
     body, view, results = request.body, parts.cluster.view, []
     named = [*body.topics, *map(delete.DeleteTopicState, body.topic_names)]
     for (name, uuid), entries in grouped(named, lambda each: (each.name, each.topic_id)).items():
@@ -172,7 +172,7 @@ async def _spread(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
 async def delete_records(
     parts: Parts, request: Request[trim.DeleteRecordsRequest]
 ) -> trim.DeleteRecordsResponse:
-    """The batch that holds the offset stays whole."""
+    """Delete the records below each offset. The batch that contains the offset stays whole."""
 
     async def trimmed(
         name: str, wanted: trim.DeleteRecordsPartition

@@ -1,5 +1,7 @@
-"""DescribeUserScramCredentials, AlterUserScramCredentials, and DescribeClientQuotas, without which
-Kafka's tool describes no user."""
+"""Serves DescribeUserScramCredentials, AlterUserScramCredentials and DescribeClientQuotas.
+
+Kafka's tool needs DescribeClientQuotas to describe a user.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +28,14 @@ _RATES: Final = {
     "consumer_byte_rate": "fetch_bytes_per_second",
 }
 _EXACT, _DEFAULT = 0, 1
-"""How a filter of quotas matches; else any name."""
+"""The match types of a quota filter. Any other type matches every name."""
 _Change = alter.ScramCredentialDeletion | alter.ScramCredentialUpsertion
 
 
 async def describe_credentials(
     parts: Parts, request: Request[describe.DescribeUserScramCredentialsRequest]
 ) -> describe.DescribeUserScramCredentialsResponse:
-    """Of the named users, or of all that have a password."""
+    """Describe the credentials of the named users, or of all users who have a password."""
     users = {
         name: user for name, user in parts.cluster.view.policy.users.items() if user.credentials
     }
@@ -57,7 +59,10 @@ async def describe_credentials(
 async def alter_credentials(
     request: Request[alter.AlterUserScramCredentialsRequest],
 ) -> alter.AlterUserScramCredentialsResponse:
-    """The first credential creates a user. It outlives its last one, with its ACLs and API keys."""
+    """Set and delete credentials. Setting the first one creates the user.
+
+    Deleting the last one keeps the user, with its ACLs and API keys.
+    """
     every: list[_Change] = [*request.body.deletions, *request.body.upsertions]
     results = []
     for name, changes in grouped(every, lambda each: each.name).items():
@@ -92,7 +97,7 @@ def _credential(change: _Change) -> scram.ScramCredential:
 async def describe_quotas(
     parts: Parts, request: Request[quotas.DescribeClientQuotasRequest]
 ) -> quotas.DescribeClientQuotasResponse:
-    """Byte rates of users; there are no other entities."""
+    """Describe the byte rates of users, which are the only entities with quotas."""
     state, body, entries = parts.cluster.view.state, request.body, []
     assert state is not None
     kinds = [each.entity_type for each in body.components]

@@ -1,4 +1,4 @@
-"""ListGroups, DescribeGroups and DeleteGroups, of groups of every kind."""
+"""Serves ListGroups, DescribeGroups and DeleteGroups for every kind of consumer group."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ NOT_FOUND_SINCE: Final = 6
 async def list_groups(
     parts: Parts, share_groups: ShareGroups, request: Request[ListGroupsRequest]
 ) -> ListGroupsResponse:
-    """Those that this node coordinates; clients ask every node."""
+    """List the groups that this node coordinates. Clients ask every node."""
     states = {each.lower() for each in request.body.states_filter}
     types = {each.lower() for each in request.body.types_filter}
     listed: list[ListedGroup] = []
@@ -66,14 +66,14 @@ async def list_groups(
 
 
 def _listed(group: Group) -> ListedGroup:
-    """One that never had a member is classic, and has no protocol type."""
+    """Summarize a group. One that never had a member is classic, with no protocol type."""
     if group.protocol_type or not group.assignor:
         return ListedGroup(group.name, group.protocol_type, classic_phase(group).value, "classic")
     return ListedGroup(group.name, CONSUMER, group_phase(group).name.title(), CONSUMER)
 
 
 async def describe(parts: Parts, request: Request[DescribeGroupsRequest]) -> DescribeGroupsResponse:
-    """Each group once."""
+    """Describe each named group once."""
     names = map(GroupName, dict.fromkeys(request.body.groups))
     return DescribeGroupsResponse(groups=[await _describe(parts, request, n) for n in names])
 
@@ -100,7 +100,7 @@ async def _describe(
 
 
 def _described(group: Group) -> DescribedGroup:
-    """Protocol, metadata and assignments are told of a stable group only."""
+    """Describe a group. Only a stable group reports its protocol, metadata and assignments."""
     stable, members = group_phase(group) is GroupPhase.STABLE, []
     for member in group.in_order():
         info, embedded = member.info, (b"", b"")

@@ -1,4 +1,4 @@
-"""The APIs of groups."""
+"""Lists Kafka's APIs for consumer groups, with their handlers."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ from streamlog.protocols.kafka.share.administration import ShareGroups
 
 
 def apis(parts: Parts, share_groups: ShareGroups) -> list[AnyApi]:
-    """Of one node."""
     consumers = ConsumerHeartbeats(parts)
     members = ClassicMembers(parts)
     return [

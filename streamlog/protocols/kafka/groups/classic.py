@@ -1,4 +1,7 @@
-"""JoinGroup, SyncGroup, Heartbeat and LeaveGroup; `consumer_groups.coordinator.classic` decides."""
+"""Serves JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+
+The rules of the protocol are in `consumer_groups.coordinator.classic`.
+"""
 
 from __future__ import annotations
 
@@ -57,27 +60,27 @@ _LOGGED: Final = (
     Reason.TOO_MANY_TOPICS,
     Reason.UNSUPPORTED_VERSION,
 )
-"""Somebody has to act on these, and the answers have no room for a message."""
+"""Errors that are logged, because a person must act and the responses have no message field."""
 
 _LOG = logging.getLogger(__name__)
 
 
 def caller_of(group: str, member: str, instance: str | None, generation: int = 0) -> ClassicCaller:
-    """From the wire."""
+    """Build the caller's identity from the fields of a request."""
     return ClassicCaller(
         GroupName(group), MemberId(member), InstanceId(instance or ""), Epoch(generation)
     )
 
 
 class ClassicMembers:
-    """The handlers of one node."""
+    """Handles the requests of members that use Kafka's classic group protocol."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts, self._call = parts, parts.native.group_coordinators.call
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
 
     async def join(self, request: Request[JoinGroupRequest]) -> JoinGroupResponse:
-        """Answered when all members have joined."""
+        """Join the group, and respond when all members have joined."""
         state = self._parts.cluster.view.state
         if state is not None and state.cluster_version < KAFKA:
             raise StreamlogError(
@@ -125,7 +128,7 @@ class ClassicMembers:
         )
 
     async def sync(self, request: Request[SyncGroupRequest]) -> SyncGroupResponse:
-        """Answered when the leader's assignments are committed."""
+        """Return the member's assignment once the group leader's assignments are committed."""
         body = request.body
         check_range("number of assignments", len(body.assignments), 0, MEMBERS_PER_GROUP_MAX)
         caller = caller_of(
@@ -140,7 +143,7 @@ class ClassicMembers:
         return SyncGroupResponse(0, 0, group.protocol_type, group.assignor, assignment)
 
     async def heartbeat(self, request: Request[HeartbeatRequest]) -> HeartbeatResponse:
-        """Its refusal is how a member learns of a rebalance."""
+        """Keep the member's session alive. An error notifies the member of a rebalance."""
         body = request.body
         caller = caller_of(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
@@ -149,7 +152,7 @@ class ClassicMembers:
         return HeartbeatResponse()
 
     async def leave(self, request: Request[LeaveGroupRequest]) -> LeaveGroupResponse:
-        """Of one member, or from version 3 on of several."""
+        """Remove one member, or several from version 3 on."""
         body = request.body
         if request.version < 3:
             one = await self._leave(body.group_id, MemberIdentity(body.member_id))
@@ -165,7 +168,7 @@ class ClassicMembers:
         async def leave(at: GroupCoordinator) -> None:
             group, now_ms = at.state.groups.get(caller.group), self._parts.clock.wall_ms()
             if group is not None and group.members and not group.protocol_type:
-                # Kafka's admin clients remove members of any kind so.
+                # Kafka's admin clients remove members of any kind this way.
                 member_id = caller.member_id or group.instances.get(caller.instance_id, NOBODY)
                 await at.execute(Leave(caller.group, member_id, now_ms))
             elif not at.leading().classic.take_pending(caller.group, caller.member_id):
@@ -182,13 +185,13 @@ class ClassicMembers:
     def join_refused(
         self, request: Request[JoinGroupRequest], error: StreamlogError
     ) -> JoinGroupResponse:
-        """See Api."""
+        """Return the response to a JoinGroup that failed."""
         return JoinGroupResponse(0, self._code(request, error), member_id=request.body.member_id)
 
     def sync_refused(
         self, request: Request[SyncGroupRequest], error: StreamlogError
     ) -> SyncGroupResponse:
-        """See Api."""
+        """Return the response to a SyncGroup that failed."""
         return SyncGroupResponse(0, self._code(request, error))
 
     def _code(self, request: Request[Any], error: StreamlogError) -> ErrorCode:
@@ -230,5 +233,5 @@ def _joined(
 
 
 def printable(text: str) -> str:
-    """What a client said, fit to be stored and logged."""
+    """Escape and truncate a client's text, so that it can be stored and logged."""
     return (text if text.isprintable() else ascii(text))[:CLIENT_CHARACTERS_MAX]

@@ -1,4 +1,7 @@
-"""ConsumerGroupDescribe: groups whose coordinator assigns, with native members and Kafka's alike."""
+"""Serves ConsumerGroupDescribe, for groups whose coordinator assigns the partitions.
+
+Such a group can have both native and Kafka members.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ from streamlog.protocols.kafka.topic_ids import uuid_of
 async def consumer_describe(
     parts: Parts, request: Request[ConsumerGroupDescribeRequest]
 ) -> ConsumerGroupDescribeResponse:
-    """After GROUP_ID_NOT_FOUND clients ask DescribeGroups."""
+    """Describe each group. After GROUP_ID_NOT_FOUND, clients fall back to DescribeGroups."""
     view, call, groups = parts.cluster.view, request.call, []
     for name in dict.fromkeys(request.body.group_ids):
         try:
@@ -44,7 +47,7 @@ async def consumer_describe(
                 view, call, ResourceType.GROUP, name
             )
         groups.append(group)
-        await asyncio.sleep(0)  # A refusal waits for nothing.
+        await asyncio.sleep(0)  # Yield here, because a refused group never waits.
     return ConsumerGroupDescribeResponse(groups=groups)
 
 

@@ -1,4 +1,4 @@
-"""ConsumerGroupHeartbeat (KIP-848): fills in what a request leaves out, and makes a Poll of it."""
+"""Serves ConsumerGroupHeartbeat (KIP-848) by filling in omitted fields and running a Poll."""
 
 from __future__ import annotations
 
@@ -56,40 +56,40 @@ from streamlog.protocols.kafka.topic_ids import topic_id_of, uuid_of
 JOIN, LEAVE, AWAY = 0, -1, -2
 """Member epochs."""
 ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}
-"""Kafka's names, and ours."""
+"""Maps Kafka's assignor names to streamlog's."""
 SETTLED_INTERVAL_MS: Final = 1_000
 UNSETTLED_INTERVAL_MS: Final = 100
 INTERVAL_MS_PER_MEMBER: Final = 5
-"""At least: a group sends some 200 heartbeats a second at most."""
+"""The interval grows with the group, so that a group sends at most about 200 heartbeats/s."""
 PATTERNS_MAX: Final = 256
-"""Whose matches are remembered."""
+"""The number of patterns whose matches are cached."""
 
 _ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
-"""librdkafka sends `(^a.*)|(^b.*)`; a pattern matches whole names anyway."""
+"""Anchors to remove. librdkafka sends `(^a.*)|(^b.*)`, but patterns always match whole names."""
 _CODES: Final = {
     Reason.STALE_MEMBER_EPOCH: ErrorCode.FENCED_MEMBER_EPOCH,
     Reason.UNKNOWN_ASSIGNOR: ErrorCode.UNSUPPORTED_ASSIGNOR,
     Reason.INVALID_PATTERN: ErrorCode.INVALID_REGULAR_EXPRESSION,
 }
 _LOGGED: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
-"""They say little without their text, which librdkafka drops."""
+"""Errors that are logged, because they say little without their text, which librdkafka drops."""
 _LOG = logging.getLogger(__name__)
 
 Heartbeat = Request[ConsumerGroupHeartbeatRequest]
 
 
 class ConsumerHeartbeats:
-    """Of one node."""
+    """Handles the heartbeats of members that use `group.protocol=consumer`."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
         self._catalog = TopicCatalog.of(0, ())
         self._matches: dict[str, list[str]] = {}
-        """Names in `_catalog`, by pattern."""
+        """The topic names in `_catalog` that each pattern matches."""
 
     async def handle(self, request: Heartbeat) -> ConsumerGroupHeartbeatResponse:
-        """Answered when all that it rests on is committed."""
+        """Handle a heartbeat, and respond when everything that it depends on is committed."""
         body, state = request.body, self._parts.cluster.view.state
         if state is not None and state.cluster_version < KAFKA:
             raise StreamlogError(
@@ -107,7 +107,7 @@ class ConsumerHeartbeats:
         )
 
     def refused(self, request: Heartbeat, error: StreamlogError) -> ConsumerGroupHeartbeatResponse:
-        """See Api."""
+        """Return the response to a heartbeat that failed."""
         code = _CODES.get(error.reason) or code_of(error, coordinator=True)
         if code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN:
             code = ErrorCode.UNRELEASED_INSTANCE_ID
@@ -176,7 +176,7 @@ class ConsumerHeartbeats:
     def _readable(
         self, wanted: Subscription, catalog: TopicCatalog, permit: Permit
     ) -> Subscription:
-        """By name only, so that each member's pattern comes to the topics of its own user."""
+        """Resolve a subscription to names, so a pattern matches only topics its user may read."""
         for name in wanted.topics:
             permit.require(name)
         matches = self._matching(wanted.pattern, catalog) if wanted.pattern else ()
@@ -237,7 +237,7 @@ def _check(body: ConsumerGroupHeartbeatRequest) -> None:
 
 
 async def _member(at: GroupCoordinator, body: ConsumerGroupHeartbeatRequest) -> Member:
-    """That a member is unknown may be said only by who provably leads."""
+    """Return the member. It is reported as unknown only after a read barrier confirms the leader."""
     name, member_id = GroupName(body.group_id), MemberId(body.member_id)
     with suppress(GroupError):
         return known_member(at.state, name, member_id)

@@ -1,7 +1,8 @@
-"""What members of the protocol type "consumer" embed in their messages.
+"""Decodes the payloads that members with the protocol type "consumer" embed in their messages.
 
-It is read to show who has what, and to keep the offsets of subscribed topics. Members get each other's
-bytes as they came, readable or not. Every version begins as version 0 does.
+The node reads them to show assignments, and to keep the offsets of subscribed topics. Members
+receive each other's bytes unchanged, even if the node cannot decode them. Every version of a
+payload begins with the fields of version 0.
 """
 
 from __future__ import annotations
@@ -38,7 +39,10 @@ _VERSION: Final = bytes(2)
 
 
 def subscription_of(body: JoinGroupRequest, permit: Permit) -> Subscription:
-    """Without topics that the user may not read: a description would tell whether they exist."""
+    """Return the subscribed topics that the user may read.
+
+    Others are left out, because a description of the group would reveal whether they exist.
+    """
     if body.protocol_type != CONSUMER or not body.protocols:
         return Subscription()
     try:
@@ -56,7 +60,7 @@ def subscription_of(body: JoinGroupRequest, permit: Permit) -> Subscription:
 def assignments_of(
     sent: Iterable[SyncGroupRequestAssignment], catalog: TopicCatalog
 ) -> Iterator[ClassicAssignment]:
-    """One reader reads all, so that they share its bound on elements."""
+    """Decode the assignments with one reader, so that they share its limit on elements."""
     reader = Reader(b"")
     for each in sent:
         reader.data, reader.at = each.assignment, len(_VERSION)
@@ -75,7 +79,7 @@ def assignments_of(
 
 
 def as_embedded(group: Group, member: Member) -> tuple[bytes, bytes]:
-    """Metadata and assignment of a member that is not classic, for tools that know no other kind."""
+    """Encode a non-classic member's metadata and assignment, for tools that know only classic."""
     numbers: dict[str, list[int]] = {}
     for topic_id, number in sorted(member.owned):
         if view := group.topics.get(topic_id):

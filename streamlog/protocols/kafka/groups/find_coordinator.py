@@ -1,4 +1,4 @@
-"""FindCoordinator."""
+"""Serves FindCoordinator, which returns the node that coordinates a consumer group."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _GROUP, _TRANSACTION = 0, 1
 
 
 async def find_coordinator(request: Request[FindCoordinatorRequest]) -> FindCoordinatorResponse:
-    """Of one key, or from version 4 on of several."""
+    """Find the coordinator of one key, or of several from version 4 on."""
     if request.version >= 4:
         keys = request.body.coordinator_keys
         return FindCoordinatorResponse(coordinators=[await _find(request, key) for key in keys])

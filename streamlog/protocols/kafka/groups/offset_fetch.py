@@ -1,5 +1,8 @@
-"""OffsetFetch. A consumer that is told "no offset" skips or repeats records, so a coordinator that
-may not know a topic yet does not answer."""
+"""Serves OffsetFetch.
+
+A consumer that wrongly receives "no offset" skips or repeats records. So a coordinator that may not
+know a topic yet returns an error instead.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ _Partitions = dict[str, list[OffsetFetchResponsePartitions]]
 
 
 async def fetch(parts: Parts, request: Request[OffsetFetchRequest]) -> OffsetFetchResponse:
-    """Of one group, or from version 8 on of several. Which member asks makes no difference."""
+    """Return the offsets of one group, or of several from version 8 on. The member is ignored."""
     body = request.body
     if request.version >= 8:
         groups = {each.group_id: each for each in body.groups}.values()
@@ -63,7 +66,7 @@ async def _group(
     except StreamlogError as error:
         parts.counters.refuse("Kafka/OffsetFetch", error.reason.name)
         code = code_of(error, coordinator=True)
-        if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:  # Here some clients do not retry after it.
+        if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:  # Some clients do not retry this code here.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         # Version 1 has no code for the group, and aiokafka reads none up to version 3.
         told = numbers if request.version <= 3 else {}
@@ -123,7 +126,7 @@ async def _named(
 async def _committed(
     request: Request[OffsetFetchRequest], name: str, partitions: list[TopicPartition]
 ) -> dict[tuple[int, int], OffsetFetchResponsePartitions]:
-    """Of these partitions, or of all."""
+    """Return the committed offsets of these partitions, or of all if the list is empty."""
     asked, found = pb.FetchOffsetsRequest(group=name, partitions=to_partitions(partitions)), {}
     while True:
         page = await request.native("FetchOffsets", asked, pb.FetchOffsetsResponse)

@@ -1,4 +1,4 @@
-"""OffsetCommit and OffsetDelete. A partition that is refused does not hold up the others."""
+"""Serves OffsetCommit and OffsetDelete. An error for one partition does not affect the others."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ LOAD_CHECK_MS: Final = 50
 def find_partitions(
     parts: Parts, call: Call, name: str, numbers: list[int]
 ) -> dict[int, TopicPartition | ErrorCode]:
-    """By number, each once: the partition, or why the caller can not have it."""
+    """Map each distinct number to its partition, or to the error code for this caller."""
     try:
         call.permit.require(name)
     except StreamlogError as error:
@@ -59,7 +59,7 @@ def find_partitions(
 
 
 async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
-    """Of a partition that is named twice, the last offset counts. Any offset is accepted."""
+    """Commit offsets of any value. If a partition is named twice, its last offset counts."""
     await _until_loaded(parts, request.body.group_id)
     offsets: dict[TopicPartition, OffsetToCommit] = {}
     given: dict[tuple[str, int], int] = {}
@@ -81,7 +81,7 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
     if not offsets:
         return _answer(request.body, ErrorCode.NONE, refused)
     user = request.call.principal.user
-    outcome = "UNKNOWN"  # A request that is given up may still take effect.
+    outcome = "UNKNOWN"  # A cancelled request may still take effect.
     try:
         code, outcome = await _commit(parts, request.body, (*offsets.values(),), user)
     finally:
@@ -91,8 +91,11 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
 
 
 async def _until_loaded(parts: Parts, name: str) -> None:
-    """A coordinator is named as soon as it is elected, and librdkafka's admin client asks it only
-    once. Raises as `CoordinatorRouting.of`."""
+    """Wait for a new coordinator to load its state. Raises as `CoordinatorRouting.of` does.
+
+    Clients learn of a coordinator as soon as it is elected, and librdkafka's admin client asks it
+    only once.
+    """
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
         if (await parts.native.group_coordinators.of(name)).coordinator.leads:
             return
@@ -137,7 +140,7 @@ async def _commit(
 def commit_refused(
     request: Request[OffsetCommitRequest], error: StreamlogError
 ) -> OffsetCommitResponse:
-    """Only partitions have error codes."""
+    """Return the error for each partition, because the response has no code of its own."""
     return _answer(request.body, code_of(error, coordinator=True), {})
 
 
@@ -155,7 +158,7 @@ def _answer(
 
 
 async def delete(parts: Parts, request: Request[OffsetDeleteRequest]) -> OffsetDeleteResponse:
-    """Topic by topic, since members may subscribe to some."""
+    """Delete offsets one topic at a time, because members may still subscribe to some topics."""
     topics = []
     for topic in request.body.topics:
         numbers = [each.partition_index for each in topic.partitions]

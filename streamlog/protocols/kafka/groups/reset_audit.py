@@ -23,7 +23,7 @@ Offsets = Mapping[tuple[str, int], int]
 
 
 class ResetAudit:
-    """The commits without a member of one connection."""
+    """Decides which of one connection's commits without a member go to the audit log."""
 
     def __init__(
         self, write: Callable[[Call, Mapping[str, object], str], None], clock: Clock

@@ -1,4 +1,4 @@
-"""The APIs of records."""
+"""Lists Kafka's APIs for records, with their handlers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from streamlog.protocols.kafka.records.versions import fetch_any_version, produc
 
 
 def apis(parts: Parts) -> list[AnyApi]:
-    """Of one node."""
     return [
         Api(ProduceRequest, partial(produce_any_version, parts, Producers(parts).produce)),
         Api(FetchRequest, partial(fetch_any_version, parts, partial(fetch, parts))),

@@ -1,6 +1,9 @@
-"""Kafka's record batch (magic 2) and the stored frame: the same records under another header.
+"""Converts between Kafka's record batch (magic 2) and the stored frame, which differ only in
+header.
 
-docs/internals/formats.md has the bytes. Invariant: what `validated` lets pass, readers of both protocols can read.
+docs/internals/formats.md has the byte layouts.
+
+Invariant: readers of both protocols can read every batch that `validated` accepts.
 """
 
 from __future__ import annotations
@@ -38,17 +41,17 @@ from streamlog.partitions.compression import BatchRecoder
 from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024
-"""Of uncompressed records, which the compiled codec checks in one call."""
+"""The largest uncompressed batch to check on the event loop, in one call of the compiled codec."""
 ON_LOOP_PACKED_BYTES_MAX: Final = 8 * 1024
 ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
-"""Inflating so little costs less than handing it to a thread."""
+"""Decompressing up to this size costs less than handing the work to a thread."""
 
 CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
-"""By Kafka's numbers."""
+"""The stored codecs, indexed by Kafka's codec numbers."""
 _LOG_APPEND_TIME: Final = 1 << 3
 _MAGIC: Final = 2
 _UNCOUNTED_BYTES: Final = 12
-"""Base offset and length."""
+"""The size of the base offset and the length, which a batch's length does not include."""
 _UNCHECKED: Final = struct.Struct(">qiibI")
 _CHECKED: Final = struct.Struct(">HiqqqhiI")
 HEADER_BYTES: Final = _UNCHECKED.size + _CHECKED.size
@@ -68,7 +71,7 @@ class _Checked(NamedTuple):
 
 
 def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
-    """What stands before the payload of a frame in Kafka's format when it is fetched."""
+    """Return the Kafka header that precedes a stored payload in a Fetch response."""
     producer = (header.producer_id, header.producer_epoch, header.base_sequence)
     checked = _CHECKED.pack(
         CODECS.index(header.codec) | (_LOG_APPEND_TIME if header.append_time else 0),
@@ -123,9 +126,9 @@ def _header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
 
 
 def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
-    """What a producer sent for a partition, its header and CRC checked; `validated` completes it.
+    """Check the header and CRC of a producer's batch, and return a draft for `validated`.
 
-    Raises CORRUPT_BATCH, INVALID_BATCH.
+    Raises CORRUPT_BATCH or INVALID_BATCH.
     """
     if len(batch) < HEADER_BYTES:
         raise invalid("the batch's size", len(batch), f"{HEADER_BYTES} bytes or more")
@@ -169,7 +172,10 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
 
 
 async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> BatchDraft:
-    """The batch as its topic stores it, each record checked. Raises BATCH_TOO_LARGE, INVALID_BATCH."""
+    """Check every record, and return the batch in the form that its topic stores.
+
+    Raises BATCH_TOO_LARGE or INVALID_BATCH.
+    """
     payload = draft.payload
     check_size(payload, config.max_batch_bytes)
     if draft.codec == CODEC_NONE:
@@ -177,7 +183,7 @@ async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> B
     else:
         is_quick = config.compression_type != "none" and len(payload) <= ON_LOOP_PACKED_BYTES_MAX
     if is_quick:
-        with suppress(MalformedPayload):  # Too large, or wrong: the worker finds out.
+        with suppress(MalformedPayload):  # The worker decides whether it is large or invalid.
             plain = decompress(payload, draft.codec, ON_LOOP_INFLATED_BYTES_MAX)
             if deltas := _fast_check(draft, plain):
                 return _completed(draft, plain, *deltas)
@@ -191,7 +197,7 @@ def _validated(draft: BatchDraft, config: TopicConfig) -> BatchDraft:
     except MalformedPayload as error:
         raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
     draft = _completed(draft, plain, *deltas)
-    # A recoder of its own: threads can not share one.
+    # Use a new recoder, because threads cannot share one.
     return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
 
 
@@ -200,7 +206,7 @@ def _fast_check(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
 
 
 def _completed(draft: BatchDraft, plain: bytes, least_ms: int, greatest_ms: int) -> BatchDraft:
-    """The largest timestamp is that of the records: some producers leave the header's unset."""
+    """Fill in the draft. The largest timestamp comes from the records, as some producers omit it."""
     for delta_ms in (0, least_ms, greatest_ms):
         if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
             raise invalid("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")

@@ -1,14 +1,14 @@
-"""Fetch: committed batches of many partitions, at once or when enough have come. No fetch sessions.
+"""Serves Fetch, which returns committed batches at once or when enough have arrived.
 
-Control entries are left out, and the bounds that are told are those of the records: a consumer that has
-read all stands at the high watermark.
+Fetch sessions are not supported. Control entries are left out, and the reported bounds are those of
+the records. So a consumer that has read everything is at the high watermark.
 
 Invariants:
-- Only the first batch of an answer may exceed `max_bytes`, the request's or its partition's.
-- A request that waits holds no records, and runs no code while its partitions are idle.
-- A follower tells no lower high watermark than the leader had when the request came.
+- Only the first batch of a response may exceed the `max_bytes` of the request or its partition.
+- A waiting request holds no records, and runs no code while its partitions are idle.
+- A follower reports a high watermark at least as high as the leader's when the request arrived.
 - A request that is over a quota gets no records, but the true bounds and errors of its partitions.
-- The right to read is checked when the answer is made.
+- The permission to read is checked when the response is built.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ from streamlog.protocols.native.log.fetch import (
 TOPIC_IDS_SINCE: Final = 13
 PARTITIONS_PER_TURN: Final = 256
 TURN_BYTES: Final = 64 * 1024
-"""After so many of either the loop does other work first."""
+"""A request yields to the event loop after this many bytes, or PARTITIONS_PER_TURN partitions."""
 
 
 @dataclass(slots=True, eq=False)
 class _Cursor:
-    """One partition of a request."""
+    """The read position and results of one partition in a request."""
 
     topic: FetchTopic
     wanted: FetchPartition
@@ -62,14 +62,14 @@ class _Cursor:
     error: Exception | None = None
     data_start: int = -1
     offset: int = 0
-    """Behind what was read."""
+    """The next offset to read."""
     size_bytes: int = 0
     records: int = 0
     chunks: list[bytes] = field(default_factory=list, repr=False)
 
 
 async def fetch(parts: Parts, request: Request[FetchRequest]) -> FetchResponse:
-    """Each partition is answered or refused by itself."""
+    """Read the partitions, each of which succeeds or fails independently."""
     if request.body.session_epoch > 0:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     poll = _Poll(parts, request)
@@ -81,6 +81,8 @@ async def fetch(parts: Parts, request: Request[FetchRequest]) -> FetchResponse:
 
 
 class _Poll:
+    """Reads the partitions of one Fetch request, and waits until there is enough to return."""
+
     def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
         self._parts, self._call, body = parts, request.call, request.body
         self._rack, self._redirects = body.rack_id, request.redirects
@@ -98,10 +100,10 @@ class _Poll:
         if request.record_bytes_max:
             self._room_bytes = min(self._room_bytes, request.record_bytes_max)
         self._min_bytes = 0 if self._is_over_quota else body.min_bytes
-        """0 once there is an error or a redirect to tell, or a batch that does not fit."""
+        """The bytes to wait for. An error, a redirect or a batch that does not fit sets it to 0."""
         self._size_bytes = self._turn_bytes = 0
         self.has_dropped = False
-        """Records that were too few to answer with were only counted."""
+        """Whether records were counted and then discarded, because they were too few to return."""
 
     async def run(self, wait_ms: int) -> None:
         loop = asyncio.get_running_loop()
@@ -153,7 +155,7 @@ class _Poll:
         data = self._parts.data
         asked: dict[asyncio.Future[None], None] = {}
         for count, cursor in enumerate(self._due, start=1):
-            with suppress(StreamlogError):  # `_advance` meets it again.
+            with suppress(StreamlogError):  # `_advance` raises the same error again.
                 partition = data.partitions.find(self._topic_id(cursor), cursor.wanted.partition)
                 if followed := data.racks.follow(partition, self._rack):
                     cursor.follower, confirmed = followed
@@ -164,7 +166,7 @@ class _Poll:
             await asyncio.shield(confirmed)
 
     def _is_redirected(self, partition: Partition, cursor: _Cursor) -> bool:
-        """Only before anything was read: the answer has no records, and leaves at once."""
+        """Redirect the reader if nothing was read yet. The response is then sent without waiting."""
         if not self._rack or cursor.size_bytes or self.has_dropped:
             return False
         racks, listener = self._parts.data.racks, self._call.listener
@@ -173,7 +175,7 @@ class _Poll:
         return node is not None
 
     async def _advance(self, cursor: _Cursor) -> None:
-        """Read what there is, as far as it fits."""
+        """Read as much of one partition as is available and fits."""
         wanted, follower, data = cursor.wanted, cursor.follower, self._parts.data
         if (partition := cursor.partition) is None:
             if follower:
@@ -224,12 +226,12 @@ class _Poll:
             data.fetch_budget.give(limit, user)
 
     def _take(self, cursor: _Cursor, frames: list[bytes], room: int) -> bool:
-        """Whether there may be room for more."""
+        """Add the frames that fit to the response, and return whether there may be room for more."""
         for frame in frames:
             header = read_header(frame)
             if not header.control:
                 size_bytes = HEADER_BYTES + header.payload_bytes
-                self._room_bytes -= size_bytes  # Taken or not: this bounds the work, too.
+                self._room_bytes -= size_bytes  # Count skipped batches too, to bound the work.
                 if (room := room - size_bytes) < 0 and self._size_bytes:
                     return False
                 payload = header.payload(frame, 0)
@@ -258,7 +260,7 @@ class _Poll:
             if cursor.partition is not None:
                 self._call.permit.require(cursor.name)
                 answer.aborted_transactions = () if self._reads_committed else None
-            if cursor.error is not None and not cursor.chunks:  # Else the next request meets it.
+            if cursor.error is not None and not cursor.chunks:  # Else the next request gets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
                     raise self._parts.data.partitions.not_leading(cursor.follower.partition)
                 raise cursor.error
@@ -288,8 +290,11 @@ class _Poll:
         return answer
 
     def _way_back(self, cursor: _Cursor) -> int:
-        """The leader, in every second refusal. franz-go before 1.22.4 leaves a follower only for a node
-        that is named; librdkafka refreshes its metadata only when none is."""
+        """Return the leader's id in every second refusal, and -1 in the others.
+
+        franz-go before 1.22.4 leaves a follower only if another node is named. librdkafka refreshes
+        its metadata only if none is.
+        """
         view = self._parts.cluster.view
         topic = view.topic(cursor.name)
         placed = view.partition(topic.topic_id, cursor.wanted.partition) if topic else None

@@ -1,4 +1,4 @@
-"""The partition that a request names, and what a reader is told when it can not have it."""
+"""Finds the topics and partitions that requests name, and chooses the error codes for readers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _TOLD_TO_READERS: Final = (
 
 
 def find_topic(parts: Parts, call: Call, name: str) -> Topic:
-    """Raises PERMISSION_DENIED, whether the topic exists or not, and UNKNOWN_TOPIC."""
+    """Return the topic. Raises UNKNOWN_TOPIC, or PERMISSION_DENIED whether it exists or not."""
     call.permit.require(name)
     if (topic := parts.cluster.view.topic(name)) is None:
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
@@ -28,7 +28,7 @@ def find_topic(parts: Parts, call: Call, name: str) -> Topic:
 
 
 def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
-    """Raises as `find_topic`, and PERMISSION_DENIED for an internal topic.
+    """Return the topic as `find_topic` does, but raise PERMISSION_DENIED for an internal one.
 
     Lag monitors decode `__consumer_offsets` in Kafka's format, and would misread ours. A refused
     authorization is the one error of Fetch that every client reports instead of retrying.
@@ -41,14 +41,17 @@ def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
 
 
 def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
-    """Raises as `find_topic` and `Partitions.find_leader`."""
+    """Return the local leader. Raises as `find_topic` and `Partitions.find_leader` do."""
     return parts.data.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
 
 
 def code_for_reader(
     parts: Parts, method: str, failure: Exception, *, by_id: bool = False
 ) -> ErrorCode:
-    """Counts the refusal. Consumers retry after few codes, and fail at others that mean the same."""
+    """Count an error, and return its code for a consumer.
+
+    Consumers retry only a few codes, and fail on others that mean the same.
+    """
     error = to_streamlog_error(failure)
     parts.counters.refuse(method, error.reason.name)
     if by_id and error.reason is Reason.UNKNOWN_TOPIC:

@@ -1,4 +1,4 @@
-"""ListOffsets: the bounds of a partition's records, and records by their time."""
+"""Serves ListOffsets, which returns the bounds of a partition's records or finds one by time."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ MAX_TIMESTAMP: Final = -3
 EARLIEST_LOCAL: Final = -4
 LATEST_TIERED: Final = -5
 NONE: Final = -1
-"""As an offset and as a timestamp."""
+"""The offset or timestamp that means that no record was found."""
 
 
 async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> ListOffsetsResponse:
-    """Each partition is answered or refused by itself."""
+    """Look up the offsets. Each partition succeeds or fails independently."""
 
     async def answer(query: tuple[str, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
         name, wanted = query

@@ -1,11 +1,11 @@
-"""Produce and InitProducerId.
+"""Serves Produce and InitProducerId.
 
 Invariants:
-- A connection's batches are proposed in the order they came; only the waits for commits overlap.
-- Whatever `acks` says, success is told only of what a majority has fsynced.
-- A batch that may be stored after all is answered REQUEST_TIMED_OUT, which says so to every client.
-- A batch that a quota refuses is answered NOT_ENOUGH_REPLICAS. Every client repeats the request after
-  it, and knows that nothing was stored. Few would after THROTTLING_QUOTA_EXCEEDED.
+- A connection's batches are proposed in their order of arrival. Only the waits for commits overlap.
+- Whatever `acks` says, success is reported only after a majority has fsynced the batch.
+- A batch that may still be stored gets REQUEST_TIMED_OUT, which means that to every client.
+- A batch that a quota refuses gets NOT_ENOUGH_REPLICAS. Every client retries that code, and knows
+  that nothing was stored. Few would after THROTTLING_QUOTA_EXCEEDED.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _RETRIED: Final = (
 
 Answer = PartitionProduceResponse
 Entry = tuple[str, bytes, Answer]
-"""A topic's name, a batch, and what is told of it."""
+"""A topic's name, a batch, and the batch's part of the response."""
 
 
 class Producers:
@@ -55,10 +55,10 @@ class Producers:
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._unacknowledged: dict[tuple[object, ...], Answer] = {}
-        """Of idempotent batches, by the `_place` behind them, until a batch comes for that."""
+        """Answers to idempotent batches, keyed by the next batch's sequence until it arrives."""
 
     async def produce(self, request: Request[ProduceRequest]) -> ProduceResponse | None:
-        """Each partition succeeds or fails by itself."""
+        """Store the batches. Each partition succeeds or fails independently."""
         body = request.body
         refusal = self._refusal(request)
         code, message = refusal or (ErrorCode.REQUEST_TIMED_OUT, "no majority answered in time")
@@ -105,7 +105,7 @@ class Producers:
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
             request.let_next_begin()
-            if commits:  # They end with the leadership at the latest.
+            if commits:  # These end at the latest when this node stops leading.
                 is_timed = body.acks and body.timeout_ms > 0
                 await asyncio.wait(commits, timeout=body.timeout_ms / 1_000 if is_timed else None)
         finally:
@@ -114,7 +114,7 @@ class Producers:
     async def _propose(
         self, request: Request[ProduceRequest], entry: Entry, received_ms: float
     ) -> asyncio.Future[None] | None:
-        """The answer is filled in by the time that the future, if there is one, is done."""
+        """Propose one batch. Its answer is filled in when the returned future, if any, is done."""
         parts, call, (name, batch, answer) = self._parts, request.call, entry
         try:
             topic = find_topic(parts, call, name)
@@ -147,7 +147,7 @@ class Producers:
         return append.ready
 
     def _follow(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
-        """The answer to the batch just before it, unless that is acknowledged."""
+        """Remember this answer, and return the previous batch's if that is unacknowledged."""
         answers = self._unacknowledged
         answers[_place(call, draft, draft.record_count)] = answer
         if len(answers) > UNACKNOWLEDGED_MAX:
@@ -161,9 +161,13 @@ class Producers:
 
 
 def _code(error: StreamlogError, before: Answer | None) -> int:
-    """A gap that a retry will fill is not told as one: librdkafka would send all open batches under a
-    new epoch, the stored ones too. A producer that the log has forgotten, or whose topic was made anew,
-    must raise its epoch. None is told of a "duplicate" older than the window: that means success."""
+    """Return the error code for a batch, given the answer to the batch before it.
+
+    A gap in the sequence that a retry will fill is not reported as a gap, because librdkafka would
+    resend all unacknowledged batches under a new epoch, including the stored ones. A producer must
+    raise its epoch if the log has forgotten it or its topic was recreated. A batch older than the
+    window is never reported as a duplicate, because clients take that as success.
+    """
     if error.reason is Reason.QUOTA_EXCEEDED:
         return ErrorCode.NOT_ENOUGH_REPLICAS
     if (expected := error.metadata.get("expected_sequence")) is None:
@@ -176,13 +180,13 @@ def _code(error: StreamlogError, before: Answer | None) -> int:
 
 
 def _place(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
-    """In a connection's sequence, so many records behind the batch's first."""
+    """Return the key of the sequence number `records` after the batch's first, on a connection."""
     sequence = (draft.base_sequence + records) % 2**31
     return call.peer, draft.producer_id, draft.topic_id, draft.partition, sequence
 
 
 async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:
-    """Always a new id: without transactions, producers raise their epochs themselves."""
+    """Allocate a new producer id. Without transactions, producers raise their own epochs."""
     if request.body.transactional_id == "":
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
     if request.body.transactional_id is not None:

@@ -75,7 +75,7 @@ def _unknown_id(topic: TopicProduceData) -> TopicProduceResponse:
 
 
 async def _convert_message_sets(parts: Parts, request: Request[ProduceRequest]) -> None:
-    """What cannot be converted stays as it is, and is then refused as an invalid batch."""
+    """Convert message sets to batches. Those that fail are left to be refused as invalid batches."""
     for topic in request.body.topic_data:
         for data in topic.partition_data if request.call.permit.allows(topic.name) else ():
             with suppress(MalformedPayload):
@@ -97,7 +97,7 @@ async def fetch_any_version(
 
 
 def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int) -> None:
-    """Decompression ends at the size limit of the answer. The client asks again for the rest."""
+    """Convert batches to message sets, up to the size limit. The client asks again for the rest."""
     room = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
     for topic, answers in zip(request.topics, response.responses, strict=True):
         for wanted, answer in zip(topic.partitions, answers.partitions, strict=True):

@@ -1,4 +1,4 @@
-"""Acknowledgements of offsets, as ShareFetch and ShareAcknowledge carry them, become Settle calls."""
+"""Turns the acknowledgements in ShareFetch and ShareAcknowledge into the queue's Settle calls."""
 
 from __future__ import annotations
 
@@ -27,11 +27,14 @@ _NOT_HELD: Final = (
 
 Outcome = tuple[ErrorCode, str | None]
 Acknowledgement = tuple[Partition, int, int]
-"""With offset and type."""
+"""A partition, an offset and an acknowledgement type."""
 
 
 async def settle(parts: Parts, request: Request[Any], session: Session) -> dict[Partition, Outcome]:
-    """For each partition that is named. A session that closes gives its other records back."""
+    """Settle the acknowledgements, and return an outcome for each named partition.
+
+    A session that is closing also releases its other records.
+    """
     outcomes: dict[Partition, Outcome] = {}
     batches: dict[Partition, list[Any]] = {}
     for topic in request.body.topics:
@@ -62,7 +65,7 @@ async def settle(parts: Parts, request: Request[Any], session: Session) -> dict[
 def _checked(
     at: Partition, batches: Sequence[Any], session: Session
 ) -> tuple[Outcome, list[Acknowledgement]]:
-    """All acknowledgements of a partition, or none."""
+    """Validate a partition's acknowledgements. If one is invalid, none is returned."""
     found: list[Acknowledgement] = []
     end = 0
     for batch in batches:
@@ -85,7 +88,7 @@ def _checked(
 async def _settle_part(
     parts: Parts, request: Request[Any], session: Session, part: list[Acknowledgement]
 ) -> dict[Partition, Outcome]:
-    """The partitions in which it came too late."""
+    """Settle some acknowledgements, and return the partitions in which a lease had already ended."""
     by_type = grouped(part, lambda each: each[2])
     settlements = [
         pb.Settlement(

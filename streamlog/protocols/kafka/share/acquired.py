@@ -1,4 +1,7 @@
-"""Leased messages of a partition as Kafka's batches: only those, so a filter of the queue holds."""
+"""Encodes a partition's leased messages as Kafka batches.
+
+The batches contain only the leased messages, so the queue's filter still applies.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ DELIVERIES_MAX: Final = 2**15 - 1
 
 
 def acquired(messages: Sequence[QueueMessage]) -> tuple[bytes, list[AcquiredRecords]]:
-    """A batch and a range for each run of offsets that were delivered equally often."""
+    """Return a batch and a range for each run of consecutive offsets with equal delivery counts."""
     by_offset = sorted({each.offset: each for each in messages}.items())
     batches, ranges = [], []
     for (_, deliveries), found in groupby(

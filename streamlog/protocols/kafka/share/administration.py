@@ -33,7 +33,7 @@ NO_OFFSET: Final = -1
 
 
 class ShareGroups:
-    """The administrative requests for share groups on one node."""
+    """Handles the administrative requests for share groups on one node."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts, self._view, self.directory = parts, parts.cluster.view, ShareDirectory(parts)
@@ -79,7 +79,7 @@ class ShareGroups:
     async def describe_offsets(
         self, request: Request[offsets.DescribeShareGroupOffsetsRequest]
     ) -> offsets.DescribeShareGroupOffsetsResponse:
-        """A group that does not exist has no offsets and no error, as in Kafka."""
+        """Return the start offsets. As in Kafka, an unknown group has no offsets and no error."""
         groups = []
         for name, wanted in {each.group_id: each.topics for each in request.body.groups}.items():
             await asyncio.sleep(0)
@@ -174,7 +174,7 @@ class ShareGroups:
         return definition
 
     async def _definition(self, request: Request[Any], name: str) -> pb.QueueDefinition:
-        """Raises UNKNOWN_QUEUE, and PERMISSION_DENIED unless the user may describe the queue."""
+        """Return the queue's definition. Raises UNKNOWN_QUEUE or PERMISSION_DENIED."""
         self._check_may_exist(name)
         asked = pb.DescribeQueueRequest(queue=name)
         return (
@@ -182,7 +182,7 @@ class ShareGroups:
         ).queue.definition
 
     def _check_may_exist(self, name: str) -> None:
-        """Looking for a queue must not create the internal topic of queues."""
+        """Raise UNKNOWN_QUEUE early, so that a lookup never creates the internal topic of queues."""
         if self._parts.queues.coordinators.topic.known is None:
             raise unknown_queue(name[:255])
         try:

@@ -1,4 +1,4 @@
-"""The APIs of share groups."""
+"""Lists Kafka's APIs for share groups, with their handlers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ from streamlog.protocols.kafka.share.sessions import acknowledge, fetch
 
 
 def apis(parts: Parts, groups: ShareGroups) -> list[AnyApi]:
-    """Of one node."""
     heartbeats = ShareHeartbeats(parts, groups.directory)
     return [
         Api(ShareGroupHeartbeatRequest, heartbeats.handle, heartbeats.refused),

@@ -45,7 +45,7 @@ _VERSION: Final = 1
 
 
 class ShareDirectory(Forwarding[QueueCoordinator]):
-    """Both ends of these calls on one node. The caller checks the user's permissions."""
+    """Sends and serves the calls about share groups. Its caller checks the user's permissions."""
 
     def __init__(self, parts: Parts) -> None:
         calls = parts.data.leader_calls
@@ -54,7 +54,7 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
         self._members: WeakKeyDictionary[Queue, dict[str, tuple[Member, float]]] = (
             WeakKeyDictionary()
         )
-        """By member id, with the time of the last heartbeat, oldest first."""
+        """Each queue's members by id, with the time of their last heartbeat, oldest first."""
         calls.register("ReportShareMember", BytesValue, self._note)
         calls.register("DescribeShareGroup", StringValue, self._answer_group)
         calls.register("ShareStartOffsets", StringValue, self._answer_start_offsets)
@@ -62,7 +62,7 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
     # At the node that took the request.
 
     async def report(self, group: str, member: Member) -> None:
-        """Tell the coordinator of a heartbeat. It neither fails nor holds the heartbeat up for long."""
+        """Report a heartbeat to the coordinator. This never fails, and delays it only briefly."""
         if self._clock.monotonic_ms() < self._paused_until_ms or not self._coordinators.topic.known:
             return
         told = _wrapped(DescribedGroup(group_id=group, members=[member]))
@@ -91,7 +91,7 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
     # At the coordinator.
 
     def state_of(self, queue: Queue) -> str:
-        """A native worker that waits for messages makes the group stable, too."""
+        """Return the group's state. A native worker that waits for messages also makes it stable."""
         is_used = self._live_members(queue) or queue.description().status.waiting_receivers
         return STABLE if is_used else EMPTY
 

@@ -1,7 +1,8 @@
-"""ShareGroupHeartbeat: sees to the group's queue, and assigns each member all partitions of its topics.
+"""Serves ShareGroupHeartbeat, which sets up the group's queue and assigns partitions.
 
-Members need no agreement, since the queue leases each record to one of them. So nothing is stored,
-and the queue's coordinator is only told of the members so that tools can list them.
+Every member gets all partitions of its topics. Members need no agreement, because the queue leases
+each record to one of them. So membership is not stored, and is reported to the queue's coordinator
+only so that tools can list it.
 """
 
 from __future__ import annotations
@@ -40,9 +41,9 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 INTERVAL_MS: Final = 5_000
 CHECK_MS: Final = 30_000
-"""So often a member looks whether its queue was deleted or altered."""
+"""How often a member's heartbeat checks whether its queue was deleted or altered."""
 LABEL: Final = "kafka.share.group"
-"""Of a queue whose members may bind further topics."""
+"""The label of a queue that a share consumer created. Its members may bind further topics."""
 AS_IN_KAFKA: Final = {"backoff.ms": "0", "breaker.percent": "-1"}
 
 _LOG = logging.getLogger(__name__)
@@ -51,16 +52,17 @@ Heartbeat = Request[ShareGroupHeartbeatRequest]
 
 
 class ShareHeartbeats:
-    """Of one node."""
+    """Handles the heartbeats of share consumers on one node."""
 
     def __init__(self, parts: Parts, directory: ShareDirectory) -> None:
         self._parts, self._directory = parts, directory
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
         self._defining = asyncio.Lock()
-        """AlterQueue replaces all bindings; a group's heartbeats come to one node."""
+        """Serializes AlterQueue, which replaces all bindings. A group's heartbeats go to one node.
+        """
 
     async def handle(self, request: Heartbeat) -> ShareGroupHeartbeatResponse:
-        """A member's epoch rises with each assignment, and fences nothing."""
+        """Handle a heartbeat. The member's epoch rises with each assignment, but fences nothing."""
         body, view = request.body, self._parts.cluster.view
         check_queue_name(body.group_id)
         check_range("the length of the member id", len(body.member_id), 1, 255)
@@ -93,7 +95,7 @@ class ShareHeartbeats:
         return response
 
     def refused(self, request: Heartbeat, error: StreamlogError) -> ShareGroupHeartbeatResponse:
-        """See Api. Clients drop most texts, so the log has them."""
+        """Return the error response, and log a permanent error, because clients drop most texts."""
         call, reason = request.call, error.message
         is_passing = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
         if not is_passing and self._log_limit.allows(address_of(call), reason):
@@ -104,7 +106,7 @@ class ShareHeartbeats:
         return ShareGroupHeartbeatResponse(0, code_of(error, coordinator=True), reason)
 
     async def _bind(self, request: Heartbeat, topics: list[str]) -> None:
-        """With the user's own rights."""
+        """Create the queue or bind the missing topics, with the user's own permissions."""
         if (found := await _definition(request)) and {*topics} <= {*bound_topics(found)}:
             return
         name = request.body.group_id
@@ -123,7 +125,7 @@ class ShareHeartbeats:
 
 
 def _membership(body: ShareGroupHeartbeatRequest, known: Membership | None) -> Membership:
-    """A client names its topics when they change, and after an answer that it missed."""
+    """Return the updated membership. Clients name topics only after a change or a lost response."""
     names = body.subscribed_topic_names
     if body.member_epoch == JOIN and not names:
         raise invalid("a member that joins (epoch 0) must name topics")

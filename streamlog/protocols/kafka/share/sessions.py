@@ -1,7 +1,7 @@
-"""ShareFetch and ShareAcknowledge: the queue's Receive and Settle, by partitions and offsets.
+"""Serves ShareFetch and ShareAcknowledge with the queue's Receive and Settle calls.
 
-Any node serves any partition, whoever leads it. A session keeps the receipt of each offset that it gave
-out; without the session a record comes again when its lease ends.
+Any node serves any partition, whichever node leads it. A session keeps the receipt of each offset
+that it delivered. If the session is lost, its records are redelivered when their leases end.
 """
 
 from __future__ import annotations
@@ -28,17 +28,20 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 PARTITIONS_MAX: Final = 10_000
 RECEIPTS_MAX: Final = limits.SETTLE_RECEIPTS_MAX
-"""A session forgets older ones. Clients hold the records of two fetches at most."""
+"""A session drops its oldest receipts beyond this number. Clients hold at most two fetches."""
 
 
 class _SessionRefused(Exception):
-    """The client opens a new session."""
+    """The request has no valid session, so the client must open a new one."""
 
 
 async def fetch(
     parts: Parts, request: Request[share_fetch.ShareFetchRequest]
 ) -> share_fetch.ShareFetchResponse:
-    """Acknowledges first. The answer has the partitions that were named, or have records or errors."""
+    """Settle the request's acknowledgements, and then receive records.
+
+    The response lists the partitions that were named, or that have records or errors.
+    """
     body, view = request.body, parts.cluster.view
     try:
         session = _session(request, may_open=True)
@@ -91,7 +94,7 @@ async def fetch(
 async def acknowledge(
     parts: Parts, request: Request[share_acknowledge.ShareAcknowledgeRequest]
 ) -> share_acknowledge.ShareAcknowledgeResponse:
-    """Answered when it is committed."""
+    """Settle the acknowledgements, and respond when they are committed."""
     try:
         session = _session(request, may_open=False)
     except _SessionRefused as refusal:
@@ -108,7 +111,7 @@ async def acknowledge(
 
 
 def _session(request: Request[Any], *, may_open: bool) -> Session:
-    """Raises _SessionRefused, INVALID_REQUEST."""
+    """Open, advance or close the request's session. Raises _SessionRefused or INVALID_REQUEST."""
     body, epoch = request.body, request.body.share_session_epoch
     check_queue_name(body.group_id or "")
     check_range("the length of the member id", len(body.member_id or ""), 1, 255)
@@ -135,7 +138,7 @@ def _session(request: Request[Any], *, may_open: bool) -> Session:
 def _followed(
     request: Request[share_fetch.ShareFetchRequest], session: Session, named: Iterable[Partition]
 ) -> Iterable[Partition]:
-    """The session's partitions, changed as the request says."""
+    """Add and remove the session's partitions as the request says, and return them."""
     session.partitions.update(dict.fromkeys(named))
     for topic in request.body.forgotten_topics_data:
         for number in topic.partitions:
@@ -165,13 +168,13 @@ async def _receive(
     except Exception as error:
         await asyncio.sleep(min(asked.wait_ms, 500) / 1_000)  # Clients ask again at once.
         raise to_streamlog_error(error) from None
-    if isinstance(call.permit, UserPermit):  # A long poll may outlast a right.
+    if isinstance(call.permit, UserPermit):  # A long poll may outlast a permission.
         call.permit.check_again()
     return pb.ReceiveResponse.FromString(answer)
 
 
 def _code_for_fetch(error: StreamlogError) -> ErrorCode:
-    """Consumers fail at most other codes. If the queue is gone, a heartbeat sees to it."""
+    """Return a code that consumers can handle. A later heartbeat recreates a missing queue."""
     if error.reason is Reason.PERMISSION_DENIED:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED
     return ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -1,4 +1,4 @@
-"""What a node knows of a share consumer. It lasts as long as their connection; leases outlast both."""
+"""The state of a share consumer, which lasts as long as its connection. Leases outlast both."""
 
 from __future__ import annotations
 
@@ -11,43 +11,43 @@ JOIN, LEAVE = 0, -1
 """Epochs of a member."""
 
 Partition = tuple[bytes, int]
-"""A topic's id in Kafka's form, and a number."""
+"""A topic's id in Kafka's form, and a partition number."""
 
 
 @dataclass(slots=True)
 class Membership:
-    """Of heartbeats."""
+    """The state that a share consumer's heartbeats maintain."""
 
     topics: tuple[str, ...]
     rack: str | None = None
     assigned: dict[int, int] | None = None
-    """Numbers of partitions by topic id, as the member was told."""
+    """The partition count of each topic id, as last sent to the member."""
     checked_at_ms: float = -inf
-    """When the queue was last seen to read these."""
+    """When the queue was last confirmed to read these topics."""
 
 
 @dataclass(slots=True)
 class Session:
-    """Of fetches and acknowledgements."""
+    """The state that a share consumer's fetches and acknowledgements maintain."""
 
     epoch: int = 0
-    """Of its last request."""
+    """The epoch of the session's last request."""
     partitions: dict[Partition, None] = field(default_factory=dict)
     receipts: dict[tuple[Partition, int], bytes] = field(default_factory=dict)
-    """Of the records that are not acknowledged, by their offsets; oldest first."""
+    """The receipts of unacknowledged records, by partition and offset, oldest first."""
 
 
 @dataclass(slots=True)
 class ShareConsumer:
-    """Of one connection."""
+    """The share consumer on one connection."""
 
     name: tuple[str | None, str | None] = (None, None)
-    """Group and member id."""
+    """The group id and the member id."""
     membership: Membership | None = None
     session: Session | None = None
 
     def named(self, group: str | None, member_id: str | None) -> ShareConsumer:
-        """Itself; what it knew of another member is forgotten."""
+        """Return this object, after resetting it if it belonged to another member."""
         if self.name != (group, member_id):
             self.name, self.membership, self.session = (group, member_id), None, None
         return self

@@ -1,9 +1,11 @@
-"""GetMetricHistory: the last hour of this node's traffic, and of the groups and queues that it
-coordinates. It is kept in memory only, so it starts empty with each process.
+"""Serves GetMetricHistory, with the last hour of a node's traffic, consumer groups and queues.
 
-Steps end at multiples of STEP_MS of the cluster's time, so those of all nodes line up. There is no
-timer: a step is closed by the first batch or question after its end, and a step without traffic is not
-stored. So an idle node does nothing for it, and the order of events is the same as without it.
+The history is only in memory, so it is empty after a restart. Steps end at multiples of STEP_MS on
+the cluster clock, so they line up across nodes.
+
+There is no timer. The first batch or request after a step's end closes it, and a step without
+traffic is not stored. So the history costs an idle node nothing, and does not change the order of
+events.
 """
 
 from __future__ import annotations
@@ -29,9 +31,9 @@ from streamlog.v1 import admin_service_pb2 as pb
 STEP_MS: Final = 10_000
 STEPS_MAX: Final = 360
 TOPICS_KEPT_MAX: Final = 2_000
-"""Of a step, the busiest ones; an hour of so many takes 29 MB."""
+"""A step keeps only this many of the busiest topics. An hour of full steps takes 29 MB."""
 TOPICS_AT_ONCE: Final = 1_000
-"""After so many the loop does other work first."""
+"""The number of topics to handle before yielding to the event loop."""
 TRAFFIC: Final = ("records_in", "bytes_in", "records_out", "bytes_out")
 LAG: Final = ("lag_records", "lag_seconds")
 
@@ -43,10 +45,10 @@ _IDLE: Final = (0,) * len(TRAFFIC)
 
 
 class _Table(Generic[KeyT]):
-    """Rows by key, in a fifth of the memory of a dict of tuples."""
+    """Stores rows by key, in a fifth of the memory that a dict of tuples takes."""
 
     def __init__(self, rows: Mapping[KeyT, Row], others: Row | None) -> None:
-        """`others`: the row of every other key; None: that is not known."""
+        """Take `others`, the row for every missing key, or None if that is unknown."""
         self._keys: list[KeyT] = sorted(rows)
         self._values = array("d", chain.from_iterable(rows[key] for key in self._keys))
         self._others = others
@@ -70,7 +72,7 @@ class _Traffic:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Rows of groups or of queues, which hold from `time_ms` until newer ones come or `until_ms`."""
+    """Rows of consumer groups or queues, valid from `time_ms` to the next sample or `until_ms`."""
 
     time_ms: int
     until_ms: int
@@ -78,9 +80,9 @@ class _Sample:
 
 
 class MetricHistory:
-    """Of one node.
+    """Records the history of one node, and of the consumer groups and queues that it coordinates.
 
-    Invariant: `_traffic`, `_lags` and `_queues` are in the order of their times, one for a step at most.
+    Invariant: `_traffic`, `_lags` and `_queues` are sorted by time, with at most one item per step.
     """
 
     def __init__(self, metadata: MetadataService, view: ClusterView, clock: Clock) -> None:
@@ -90,13 +92,13 @@ class MetricHistory:
         self._queues: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
         self.queue_sampler = QueueSampler(clock)
         self._first_ms = self._time_ms = clock.wall_ms() // STEP_MS * STEP_MS
-        """Where the first step began, and the open one."""
+        """The start of the first step. `_time_ms` is the start of the current step."""
         self._open: dict[int, list[int]] = {}
         self._newest: dict[int, list[int]] = {}
-        """By topic id: all of the open step, and all of the one before."""
+        """The rows of the last complete step by topic id. `_open` has those of the current step."""
 
     def step_of(self, topic_id: int) -> list[int]:
-        """Where a topic's traffic is added now, in the order of TRAFFIC."""
+        """Return the row to add a topic's current traffic to, in the order of TRAFFIC."""
         self._advance()
         row = self._open.get(topic_id)
         if row is None:
@@ -104,7 +106,7 @@ class MetricHistory:
         return row
 
     def surveyed(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
-        """These are the groups that the node coordinates; it looks again after `interval_ms`."""
+        """Record the lag of the node's consumer groups. The next call comes after `interval_ms`."""
         rows = {str(each.group): (each.records, each.lag_ms / 1_000) for each in groups}
         self._keep(self._lags, rows, interval_ms)
 
@@ -134,7 +136,7 @@ class MetricHistory:
                 kept.pop()
 
     async def get(self, request: pb.GetMetricHistoryRequest) -> pb.GetMetricHistoryResponse:
-        """Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
+        """Return the requested series. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
         if (
             bool(request.topic) + bool(request.group) + bool(request.queue) + request.topic_rates
             > 1

@@ -1,4 +1,4 @@
-"""The part of AdminService that changes the cluster: nodes, controllers, where partitions live."""
+"""Serves the methods of AdminService that change nodes, controllers and partition placement."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ REBALANCE_MOVES = 100
 
 
 class OperationsService:
-    """What operators ask for; `streamlog.cluster.operations` carries it out."""
+    """Passes operators' requests to `streamlog.cluster.operations`.
+
+    A change is committed by the time its method returns.
+    """
 
     def __init__(
         self, node_id: int, cluster: Cluster, metadata: MetadataService, host: GroupHost
@@ -31,7 +34,7 @@ class OperationsService:
     async def set_node_condition(
         self, request: pb.SetNodeConditionRequest
     ) -> pb.SetNodeConditionResponse:
-        """In service, in maintenance, or drained; committed when it returns."""
+        """Put a node into service or maintenance, or drain it."""
         try:
             condition = NodeCondition(request.condition)
         except ValueError:
@@ -50,14 +53,14 @@ class OperationsService:
         return pb.SetNodeConditionResponse(replica_count=len(held))
 
     async def remove_node(self, request: pb.RemoveNodeRequest) -> pb.RemoveNodeResponse:
-        """Forget a node; committed when it returns."""
+        """Remove a node from the cluster's metadata."""
         await self._cluster.operations.remove_node(
             NodeId(request.node_id), validate_only=request.validate_only
         )
         return pb.RemoveNodeResponse()
 
     async def set_controllers(self, request: pb.SetControllersRequest) -> pb.SetControllersResponse:
-        """Let other nodes vote on the metadata; committed when it returns."""
+        """Choose the nodes that vote on the metadata."""
         await self._cluster.operations.set_controllers(
             [NodeId(node_id) for node_id in request.node_ids], validate_only=request.validate_only
         )
@@ -66,14 +69,14 @@ class OperationsService:
     async def raise_cluster_version(
         self, request: pb.RaiseClusterVersionRequest
     ) -> pb.RaiseClusterVersionResponse:
-        """Let nodes use what a newer release brought; committed when it returns."""
+        """Enable the features of a newer release."""
         version = await self._cluster.operations.raise_cluster_version(
             request.version, validate_only=request.validate_only
         )
         return pb.RaiseClusterVersionResponse(cluster_version=version)
 
     async def move_partitions(self, request: pb.MovePartitionsRequest) -> pb.MovePartitionsResponse:
-        """Let partitions live elsewhere; committed when it returns."""
+        """Assign partitions to other nodes."""
         await self._cluster.operations.move_partitions(
             assignments_of(request.assignments),
             force=request.force,
@@ -84,14 +87,14 @@ class OperationsService:
     async def set_replication_factor(
         self, request: pb.SetReplicationFactorRequest
     ) -> pb.SetReplicationFactorResponse:
-        """More replicas, or fewer; committed when it returns."""
+        """Change the number of replicas of a topic's partitions."""
         topic = await self._cluster.operations.set_replication_factor(
             request.topic, request.replication_factor, validate_only=request.validate_only
         )
         return pb.SetReplicationFactorResponse(topic=self._metadata.topic_metadata(topic))
 
     async def list_moves(self, request: pb.ListMovesRequest) -> pb.ListMovesResponse:
-        """Partitions that are on their way."""
+        """List the partitions that are being moved."""
         del request
         state = self._cluster.view.state
         moving = [] if state is None else list(state.moving.values())
@@ -136,7 +139,7 @@ class OperationsService:
 
 
 def assignments_of(messages: Sequence[pb.PartitionAssignment]) -> list[Assignment]:
-    """As commands have them."""
+    """Convert protobuf assignments to the form that metadata commands use."""
     return [
         Assignment(each.topic, each.partition, tuple(map(NodeId, each.node_ids)))
         for each in messages

@@ -19,7 +19,7 @@ QUEUES_AT_ONCE: Final = 100
 
 
 class RunningQueue(Protocol):
-    """The broker sees a queue through this protocol, because it may not import the queues."""
+    """The part of a running queue that the sampler needs."""
 
     def description(self) -> QueueDescription:
         """Return the queue's present state."""

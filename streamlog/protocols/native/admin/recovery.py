@@ -1,8 +1,8 @@
-"""ForceRecover…: a group goes on without a majority that is gone for good, by the will of an operator.
+"""Serves forced recovery, by which a Raft group continues after losing its majority forever.
 
-The asked node answers for its own replica and passes nothing on. A dry run tells what the replica
-has and whom it would leave behind; the real thing wants the consent in words, so that neither a
-wrong argument nor a repeated request does it.
+A node answers only for its own replica, and forwards nothing. A dry run reports what the replica
+holds and which replicas it would leave behind. A real run requires the operator's consent as a
+specific text, so that a wrong argument or a repeated request cannot trigger it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class RecoveryService(ByListener):
-    """Of one node."""
+    """Forces the recovery of a Raft group from this node's replica."""
 
     def __init__(
         self,
@@ -39,8 +39,11 @@ class RecoveryService(ByListener):
         self._metadata, self._view, self._host = metadata, view, host
 
     async def partition(self, request: pb.ForceRecoverPartitionRequest) -> pb.ForceRecoverResponse:
-        """Of a partition. Raises UNKNOWN_TOPIC, UNKNOWN_PARTITION, INVALID_REQUEST,
-        RECOVERY_REFUSED, REQUEST_TIMED_OUT (done, but it does not lead yet)."""
+        """Recover a partition.
+
+        Raises UNKNOWN_TOPIC, UNKNOWN_PARTITION, INVALID_REQUEST or RECOVERY_REFUSED.
+        REQUEST_TIMED_OUT means that the recovery was done, but the replica does not lead yet.
+        """
         topic = self._metadata.find_topic(request.topic)
         if request.partition >= len(topic.partitions):
             raise StreamlogError(
@@ -57,7 +60,7 @@ class RecoveryService(ByListener):
         )
 
     async def metadata(self, request: pb.ForceRecoverMetadataRequest) -> pb.ForceRecoverResponse:
-        """Of the cluster's metadata. Raises as `partition`."""
+        """Recover the cluster's metadata. Raises as `partition` does."""
         return await self._recover(METADATA_GROUP, request, f"{self._view.cluster_id:032x}")
 
     async def _recover(
@@ -141,7 +144,7 @@ class RecoveryService(ByListener):
 
 
 def _refusal(error: RecoveryRefused) -> StreamlogError:
-    """With the end of the log here, if the group could go on with it."""
+    """Convert a refusal, adding the end of the local log if the Raft group could use that log."""
     if error.end is None:
         return StreamlogError(Reason.RECOVERY_REFUSED, error.reason)
     return StreamlogError(

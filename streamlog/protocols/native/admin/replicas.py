@@ -1,5 +1,4 @@
-"""DescribeReplicas: what this node itself stores, and what is wrong with it, for operators. Never
-asks another node."""
+"""Serves DescribeReplicas, which reports this node's replicas and problems without asking others."""
 
 from __future__ import annotations
 
@@ -20,9 +19,9 @@ from streamlog.storage.damage import DamageReports
 from streamlog.v1 import admin_service_pb2 as pb
 
 GROUPS_AT_ONCE: Final = 200
-"""After so many the event loop does other work first."""
+"""The number of Raft groups to describe before yielding to the event loop."""
 DAMAGED_RANGES_MAX: Final = 1_000
-"""Named one by one; the rest is counted."""
+"""The maximum number of damaged ranges to list. Further ones are only counted."""
 
 
 class ReplicaService:
@@ -47,7 +46,7 @@ class ReplicaService:
         self._problems = problems
 
     async def describe(self, request: pb.DescribeReplicasRequest) -> pb.DescribeReplicasResponse:
-        """Replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
+        """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
         wanted = self._metadata.find_topic(request.topic).topic_id if request.topic else None
         damaged = self._damaged(wanted)
         security = self._problems.security
@@ -78,7 +77,7 @@ class ReplicaService:
         return sorted(replicas, key=lambda replica: (replica.topic, replica.partition))
 
     def _damaged(self, wanted: int | None) -> list[pb.DamagedRange]:
-        """Of topics that were deleted there is none: it goes with their files."""
+        """List the damaged ranges, except in deleted topics, whose files are removed anyway."""
         ranges = []
         for damaged in self._damage.open.values():
             group = self._host.groups.get(damaged.group_id)

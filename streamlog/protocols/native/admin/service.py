@@ -1,4 +1,4 @@
-"""AdminService: topics, nodes, moves of partitions, forced recovery, and what a node stores."""
+"""Assembles AdminService from the modules that implement its methods."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def admin_service(
             pb.ForceRecoverPartitionRequest,
             lambda call, request: recovery.for_call(call).partition(request),
         ),
-        # A node that starts without a majority of the metadata never gets as far as opening.
+        # This is served early, because a node without a metadata majority never finishes starting.
         "ForceRecoverMetadata": with_call(
             pb.ForceRecoverMetadataRequest,
             lambda call, request: recovery.for_call(call).metadata(request),

@@ -1,4 +1,4 @@
-"""AdminService: changes go to the cluster, answers come from this node's view of it."""
+"""Serves AdminService's topic methods. Changes go to the cluster, and reads use local metadata."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PAGE_SIZE_MAX = 1_000
 
 
 class TopicService:
-    """Administration of topics and of the cluster."""
+    """Administers topics. A change is committed by the time its method returns."""
 
     def __init__(self, cluster: Cluster, metadata: MetadataService) -> None:
         self._cluster = cluster
@@ -24,7 +24,6 @@ class TopicService:
     async def create_topic(
         self, call: Call, request: pb.CreateTopicRequest
     ) -> pb.CreateTopicResponse:
-        """Create; committed when it returns."""
         check_not_internal(request.name)
         topic = await self._cluster.create_topic(
             request.name,
@@ -38,7 +37,7 @@ class TopicService:
         return pb.CreateTopicResponse(topic=self._metadata.topic_metadata(topic))
 
     async def alter_topic(self, request: pb.AlterTopicRequest) -> pb.AlterTopicResponse:
-        """Change settings; committed when it returns."""
+        """Change a topic's settings."""
         check_not_internal(request.name)
         topic = await self._cluster.alter_topic(
             request.name,
@@ -51,7 +50,6 @@ class TopicService:
     async def add_partitions(
         self, call: Call, request: pb.AddPartitionsRequest
     ) -> pb.AddPartitionsResponse:
-        """Add partitions; committed when it returns."""
         check_not_internal(request.name)
         topic = await self._cluster.add_partitions(
             request.name,
@@ -63,13 +61,13 @@ class TopicService:
         return pb.AddPartitionsResponse(topic=self._metadata.topic_metadata(topic))
 
     async def delete_topic(self, request: pb.DeleteTopicRequest) -> pb.DeleteTopicResponse:
-        """Delete; committed when it returns, files follow."""
+        """Delete a topic. Its files are removed afterwards."""
         check_not_internal(request.name)
         await self._cluster.delete_topic(request.name, topic_id=request.topic_id)
         return pb.DeleteTopicResponse()
 
     async def list_topics(self, call: Call, request: pb.ListTopicsRequest) -> pb.ListTopicsResponse:
-        """A page of topics by name (AIP-158)."""
+        """Return a page of topics, sorted by name (AIP-158)."""
         size = page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListTopics")
         seen = (topic for topic in self._cluster.view.topics() if call.permit.allows(topic.name))
@@ -90,7 +88,7 @@ class TopicService:
         )
 
     async def describe_topic(self, request: pb.DescribeTopicRequest) -> pb.DescribeTopicResponse:
-        """A topic with all its settings."""
+        """Return a topic with all its settings."""
         topic = self._metadata.find_topic(request.name)
         overrides = topic.config.overrides()
         return pb.DescribeTopicResponse(

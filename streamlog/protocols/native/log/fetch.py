@@ -1,22 +1,22 @@
-"""The Fetch stream: the server pushes committed batches within the client's credit.
+"""Serves the Fetch stream, on which a node pushes committed batches within the client's credit.
 
-A client names partitions and positions once and grants bytes of credit; from then on data comes
-as it commits. What is sent are the stored bytes: a slice of the segment on batch boundaries is a
-run of `batches` fields, and the other fields of FetchResponse are appended after it.
+A client names its partitions and positions once, and grants credit in bytes. Batches then arrive as
+they commit. The stored bytes are sent unchanged: a slice of a segment between batch boundaries is
+already a series of `batches` fields, and the other fields of FetchResponse are appended to it.
 
 Invariants:
-- Only committed bytes leave, and none whose checksum failed (the log checks what it reads).
-- Without credit nothing is read and nothing is sent; one batch may overdraw it, so that a batch
-  larger than what is left can not block a stream for ever.
-- What must come from disk is read beside the stream, a few partitions at a time and within a
-  budget of the node, so that one partition's history does not hold up what others have in memory.
-  So are Kafka's batches converted: none leaves here as it is stored.
-- A stream that is behind gives way to appends (`fetch_pace`).
-- A partition whose leader moved, whose offset is out of range, or that may not be read any more, gets
-  one error and leaves the stream; the others go on.
-- A follower (`racks`) has one error for all that it can not serve: go to the leader.
-- A session holds no timer and runs no code while its partitions are idle, apart from the one that
-  ends a wait for `min_bytes`.
+- Only committed bytes are sent, and never bytes whose checksum failed. The log checks what it
+  reads.
+- Without credit, nothing is read or sent. One batch may overdraw the credit, so that a batch larger
+  than the remainder cannot block the stream forever.
+- Disk reads run in background tasks, for a few partitions at a time and within the node's budget.
+  So one partition's history does not delay what others have in memory. Kafka's batches are
+  converted in the same way, and are never sent as they are stored.
+- A stream that is catching up yields to appends (`fetch_pace`).
+- A partition gets one error and leaves the stream if its leader moved, its offset is out of range,
+  or the permission to read it is revoked. The other partitions continue.
+- A follower (`racks`) answers everything that it cannot serve by sending the client to the leader.
+- A session runs no code while its partitions are idle. Its only timer ends a wait for `min_bytes`.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from streamlog.v1 import log_service_pb2
 
 PARTITIONS_PER_STREAM_MAX = 10_000
 FAILURES_MAX = 4 * PARTITIONS_PER_STREAM_MAX
-"""That a client has not taken."""
+"""The maximum number of errors that may wait for the client to read them."""
 RESPONSE_BYTES_DEFAULT = 1024 * 1024
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 MIN_BYTES_MAX = 64 * 1024 * 1024
@@ -60,7 +60,7 @@ PartitionKey = tuple[int, int]
 
 @dataclass(slots=True, eq=False)
 class _Cursor:
-    """One partition of a stream."""
+    """The read position and state of one partition in a stream."""
 
     key: PartitionKey
     partition: Partition
@@ -70,15 +70,15 @@ class _Cursor:
     rack: str
     follower: Follower | None = None
     confirmed: asyncio.Future[None] | None = None
-    """Done when the follower has asked its leader."""
+    """Completes when the follower has polled its leader's position."""
     queued: bool = False
-    """It is in the session's ready queue."""
+    """Whether the cursor is in the session's ready queue."""
     overdue: bool = False
-    """Its wait for `min_bytes` is over."""
+    """Whether the wait for `min_bytes` has timed out."""
     reading: bool = False
-    """A read from disk, or a conversion, is under way for it."""
+    """Whether a disk read or a conversion is in progress."""
     from_disk: bytes | None = field(default=None, repr=False)
-    """Frames from `offset` on that such a read brought."""
+    """The frames from `offset` on that the last such read returned."""
     timer: asyncio.TimerHandle | None = field(default=None, repr=False)
 
 
@@ -100,7 +100,7 @@ class FetchService:
         self.counters = counters
         self.appended_bytes = appended_bytes
         self.disk_budget = disk_budget
-        """Bytes that reads from disk may bring at a time, over all streams of the node."""
+        """Bounds the bytes that all streams of the node are reading from disk."""
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until the client ends it."""
@@ -108,6 +108,8 @@ class FetchService:
 
 
 class _FetchSession:
+    """Serves one Fetch stream, with a cursor for each of its partitions."""
+
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
         self._partitions = service.partitions.for_call(stream.call)
         self._racks, self._redirects = service.racks, Redirects()
@@ -245,8 +247,11 @@ class _FetchSession:
             # Failures that came up meanwhile set the event again.
 
     def _next_cursor(self) -> _Cursor | None:
-        """Whose turn it is. Those that wait to read are queued for as long as a read may begin: one
-        may find its frames in memory by now, or its leader gone, and begin none."""
+        """Return the next cursor to serve, or None.
+
+        Cursors that wait for a disk read are queued for as long as a read may start. One of them
+        may start none, because its frames are now in memory or its leader has moved.
+        """
         if self._waiting_to_read and len(self._reads) < DISK_READS_PER_STREAM_MAX:
             waiting = next(iter(self._waiting_to_read))
             del self._waiting_to_read[waiting]
@@ -304,7 +309,10 @@ class _FetchSession:
             await self._pace.sent(len(message))
 
     def _has_more(self, cursor: _Cursor) -> bool:
-        """Here and now; else it is woken later, or was redirected. Raises why it must leave."""
+        """Return whether there is something to send now, or raise why the cursor must leave.
+
+        After False, the cursor will be woken later or has been redirected.
+        """
         partition, offset, rack = cursor.partition, cursor.offset, cursor.rack
         if cursor.confirmed and not cursor.confirmed.done():
             return False
@@ -321,13 +329,13 @@ class _FetchSession:
         return has_more
 
     def _read_beside(self, cursor: _Cursor, limit: int, stored: bytes | None = None) -> None:
-        """Read, unless the frames are given, and convert; the cursor is queued again afterwards."""
+        """Start a task that reads frames, unless given, converts them, and requeues the cursor."""
         if len(self._reads) >= DISK_READS_PER_STREAM_MAX:
             self._waiting_to_read[cursor] = None
             return
         cursor.reading = True
         self._counters.disk_fetches += stored is None
-        self._credit -= limit  # as if sent: reads side by side must not overdraw it together
+        self._credit -= limit  # Reserve it, so that concurrent reads cannot overdraw it.
         task = asyncio.get_running_loop().create_task(self._read(cursor, limit, stored))
         self._reads[task] = None
         task.add_done_callback(self._read_ended)
@@ -360,14 +368,14 @@ class _FetchSession:
         self._wake.set()
 
     def _refuse(self, cursor: _Cursor, error: StreamlogError | ReplicationError) -> None:
-        """Drop the cursor and tell why."""
+        """Drop the cursor and send the error to the client."""
         self._drop(cursor)
         if cursor.follower and isinstance(error, ReplicationError):
             error = self._partitions.not_leading(cursor.partition)
         self._fail(cursor.key, cursor.epoch, self._partitions.explain(cursor.partition, error))
 
     def _waits_for_more(self, cursor: _Cursor, run: Run) -> bool:
-        """Whether to wait for `min_bytes`; starts the clock that ends the wait."""
+        """Return whether to wait for `min_bytes`. If so, start the timer that ends the wait."""
         enough = min(self._min_bytes, cursor.max_bytes)
         is_cut_short = run.next_offset < cursor.partition.readable_end
         if len(run.frames) >= enough or is_cut_short or cursor.overdue or self._max_wait_ms == 0:
@@ -385,7 +393,7 @@ class _FetchSession:
         self._leave(key, epoch).error.CopyFrom(to_proto(error))
 
     def _leave(self, key: PartitionKey, epoch: int) -> log_service_pb2.FetchResponse:
-        """The last response of a partition, queued; the caller fills in why."""
+        """Queue and return a partition's last response. The caller fills in the reason."""
         last = log_service_pb2.FetchResponse(topic_id=key[0], partition=key[1], session_epoch=epoch)
         self._failures.append(last)
         self._wake.set()

@@ -1,14 +1,14 @@
-"""The Produce stream: batches in, results out, several requests in flight.
+"""Serves the Produce stream, on which a client can have many batches in flight.
 
-One task reads, judges and proposes; results are put together by the callbacks of the commits, and
-sent by `results`. Nothing waits for a commit, so a stream takes as many batches as its
-budget of bytes allows, and many streams share one group commit of the journal.
+One task reads, validates and proposes batches. Commit callbacks build the results, and
+`serving.results` sends them. Nothing waits for a commit, so a stream accepts as many batches as its
+byte budget allows, and many streams share one fsync of the journal.
 
 Invariants:
-- Results of one partition come in the order of its requests, refusals included.
-- Bytes of unanswered requests are bounded per stream and per node; at the bound the stream is not
-  read, and HTTP/2 flow control holds the client back.
-- A stream that breaks changes nothing about what it had proposed: entries belong to the group.
+- The results of one partition, including refusals, are sent in the order of its requests.
+- The bytes of unanswered requests are bounded per stream and per node. At the limit the stream is
+  not read, so HTTP/2 flow control holds the client back.
+- A broken stream does not affect the entries that it proposed, which belong to the Raft group.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ from streamlog.v1 import log_service_pb2
 
 ENTRIES_PER_REQUEST_MAX = 1_000
 ENTRIES_PER_TURN = 64
-"""After so many of a request the loop does other work first, and followers begin with them."""
+"""The number of entries to propose before yielding to the event loop, so replication can start."""
 ENTRY_OVERHEAD_BYTES = 512
-"""What an unanswered request costs besides its payload; bounds floods of tiny batches."""
+"""The cost of an unanswered batch besides its payload. It bounds floods of tiny batches."""
 
 PartitionKey = tuple[int, int]
 
@@ -61,7 +61,7 @@ class ProduceService:
         self.validator = BatchValidator()
 
     async def serve(self, stream: ServerStream) -> None:
-        """Handle one stream until the client has no more and all is answered."""
+        """Serve one stream until the client has finished sending and every batch is answered."""
         await _ProduceStream(self, stream).run()
 
 

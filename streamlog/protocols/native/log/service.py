@@ -1,4 +1,4 @@
-"""LogService: producing, fetching, offsets, and the metadata that clients need to find leaders."""
+"""Assembles LogService, which produces, fetches, looks up offsets and locates leaders."""
 
 from __future__ import annotations
 

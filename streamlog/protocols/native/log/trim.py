@@ -1,7 +1,7 @@
-"""TrimPartitions: deletes what lies below an offset, because an operator says so.
+"""Serves TrimPartitions, which deletes the records below an offset at an operator's request.
 
-As with retention, the leader moves the start of the log with a control entry that every replica
-carries out; the answer is given when that entry is committed.
+As with retention, the leader moves the log's start with a control entry that every replica applies.
+The response is sent when that entry is committed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ async def trim_partitions(
     request: log_service_pb2.TrimPartitionsRequest,
     timeout_ms: int,
 ) -> log_service_pb2.TrimPartitionsResponse:
-    """Trim each; one that fails fails alone. Raises INVALID_REQUEST for their number."""
+    """Trim each partition independently. Raises INVALID_REQUEST for none or too many."""
 
     async def one(trim: Trim) -> Trimmed:
         blank = Trimmed(topic_id=trim.topic_id, partition=trim.partition)

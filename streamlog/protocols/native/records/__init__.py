@@ -1,7 +1,12 @@
-"""The plain path: a client inside the node, for clients outside that have only stubs.
+"""RecordService, the gRPC API for clients that have only generated stubs.
 
-`streamlog.v1.RecordService` takes single records from anybody who connects to any node, and
-pushes records to them. Behind it runs the same client library that applications use: it batches,
-compresses, finds leaders, retries and keeps order, whichever node leads a partition. Calls to this
-node itself do not leave the process (`connector`).
+Any node accepts single records and pushes records to subscribers. Behind the service runs the
+node's internal client, which is the same library that applications use. It batches, compresses,
+finds leaders, retries and preserves order, whichever node leads a partition.
+
+- `service` composes the service and the internal client.
+- `publish` and `subscribe` serve the calls.
+- `responses` turns stored batches into messages, and `record_runs` splits large batches.
+- `connector` connects the internal client. Calls to its own node stay in the process.
+- `errors` translates the internal client's errors.
 """

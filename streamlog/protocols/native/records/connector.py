@@ -1,8 +1,8 @@
-"""How the client inside a node reaches nodes: others over the network, its own within the process.
+"""Connects the node's internal client to other nodes by network, and to its own node in process.
 
-Only the shapes differ: the client library speaks of `TransportError`, the node's network of
-`CallFailed`. A local stream is two bounded queues and the handler's task; its back-pressure is
-that `send` waits for room, as on a connection.
+The client library raises `TransportError` where the node's network raises `CallFailed`, so this
+module translates between them. A local stream consists of two bounded queues and the handler's
+task. As on a real connection, `send` waits for room.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from replication.ports import (
 from streamlog.client.transport import Channel, ClientStream, TransportError
 
 QUEUED_MESSAGES_MAX: Final = 4
-"""On a local stream, each way."""
+"""The capacity of a local stream in each direction."""
 
 AnswerT = TypeVar("AnswerT")
 
 
 class NodeConnector:
-    """`streamlog.client.transport.Connector`."""
+    """Implements `streamlog.client.transport.Connector` for the node's internal client."""
 
     def __init__(
         self,
@@ -38,12 +38,12 @@ class NodeConnector:
         services: Sequence[Service],
         is_local: Callable[[str], bool],
     ) -> None:
-        """`is_local` tells whether an address is this node's."""
+        """Take `is_local`, which returns whether an address belongs to this node."""
         self._network, self._is_local = network, is_local
         self._methods = _Methods(services)
 
     def connect(self, address: str) -> Channel:
-        """A channel to host:port; nothing is sent yet."""
+        """Return a channel to host:port, without sending anything yet."""
         if self._is_local(address):
             return _LocalChannel(self._methods)
         return RemoteChannel(self._network.connect(address))
@@ -78,7 +78,7 @@ class _RemoteStream:
 
 
 class RemoteChannel:
-    """`streamlog.client.transport.Channel` over one of the node's network."""
+    """Adapts a channel of the node's network to `streamlog.client.transport.Channel`."""
 
     def __init__(self, channel: ports.Channel) -> None:
         self._channel = channel
@@ -97,7 +97,7 @@ class RemoteChannel:
 
 
 class _Methods:
-    """Handlers by "/package.Service/Method"."""
+    """The local handlers, indexed by "/package.Service/Method"."""
 
     def __init__(self, services: Sequence[Service]) -> None:
         self.unary: Mapping[str, ports.UnaryHandler] = {
@@ -113,7 +113,7 @@ class _Methods:
 
 
 def _local(method: str) -> Call:
-    """By the node itself."""
+    """Return a call whose principal is the node itself."""
     return Call(method, Principal(PrincipalKind.NODE), "local", "this node")
 
 
@@ -143,9 +143,10 @@ class _LocalChannel:
 
 
 class _LocalStream:
-    """Both ends of a call within the process: the client's here, the handler's in `_Served`.
+    """The client's end of an in-process stream. `_Served` is the handler's end.
 
-    Invariant: after the handler ended, `send` raises why, and `receive` what was sent before.
+    Invariant: after the handler has ended, `send` raises the reason, and `receive` first returns
+    the messages that were already sent.
     """
 
     def __init__(self, handler: ports.StreamHandler, call: Call) -> None:
@@ -169,7 +170,7 @@ class _LocalStream:
             raise
         finally:
             self._ended = True
-            while not self._requests.empty():  # whoever waits for room goes on, into the error
+            while not self._requests.empty():  # Wake blocked senders, which then raise.
                 self._requests.get_nowait()
             if not self._responses.full():
                 self._responses.put_nowait(None)
@@ -197,7 +198,7 @@ class _LocalStream:
 
 
 class _Served:
-    """`replication.ports.ServerStream`."""
+    """Implements `replication.ports.ServerStream` for the handler of an in-process stream."""
 
     def __init__(
         self,

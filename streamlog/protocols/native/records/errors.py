@@ -1,4 +1,4 @@
-"""Errors of the client inside the node, as clients outside see them."""
+"""Translates errors of the node's internal client for the callers of RecordService."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from streamlog.v1 import error_pb2
 
 
 def to_proto(error: ClientError) -> error_pb2.Error:
-    """For one record's result. A producer whose task has died never recovers, so the node ends."""
+    """Convert an error for one record's result.
+
+    A producer whose task has died never recovers, so such a defect stops the node.
+    """
     if isinstance(error, ClientDefect):
         report_defect(error, "producer of the gateway")
     return error_pb2.Error(
@@ -25,12 +28,12 @@ def to_proto(error: ClientError) -> error_pb2.Error:
 
 
 def from_value_error(error: ValueError) -> error_pb2.Error:
-    """The client library refuses what is out of its range with ValueError."""
+    """Convert the ValueError that the client library raises for an argument out of range."""
     return error_mapping.to_proto(StreamlogError(Reason.INVALID_REQUEST, str(error)))
 
 
 def to_streamlog_error(error: ClientError) -> StreamlogError:
-    """For a call that fails as a whole."""
+    """Convert an error for a call that fails as a whole."""
     reason = Reason.__members__.get(error.reason, Reason.METADATA_UNAVAILABLE)
     return StreamlogError(
         reason, error.message, dict(error.metadata), retry_after_ms=error.retry_after_ms

@@ -1,13 +1,13 @@
-"""Publish: single records in, gathered by the client inside the node, each with its own result.
+"""Serves Publish, which accepts single records and returns a result for each.
 
-Records that arrive together, from however many connections, leave as one compressed batch a
-partition: while batches are on their way to the leader, the next one fills.
+The node's internal client combines the records of all connections into one compressed batch per
+partition. While one batch is on its way to the leader, the next one fills.
 
 Invariants:
-- Bytes of records without a result are bounded per stream (then it is not read on) and per node
-  (the producer's buffer). Users who have logged in divide that buffer among them.
-- A record that is refused by itself (unknown or forbidden topic, too large, no such partition) has its error at
-  once; the others of the request are not affected.
+- The bytes of unanswered records are bounded per stream, which is not read at its limit. They are
+  also bounded per node by the producer's buffer, which logged-in users divide among them.
+- An invalid record gets its error at once, and does not affect the others in its request. It may be
+  too large, or name an unknown or forbidden topic or an unknown partition.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ Done = Callable[[PublishResult], None]
 """Called once with the result of a record."""
 
 RECORD_OVERHEAD_BYTES: Final = 256
-"""What a record without a result costs besides its bytes."""
+"""The cost of an unanswered record besides its own bytes."""
 ENCODING_BYTES: Final = 16
 """By how much a record may grow when the producer encodes it."""
 
@@ -49,7 +49,7 @@ class PublishService:
     """Serves Publish and PublishStream."""
 
     def __init__(self, producer: Producer, buffer_bytes: int, stream_budget_bytes: int) -> None:
-        """`buffer_bytes`: of the producer."""
+        """Take the producer, with the size of its buffer in `buffer_bytes`."""
         self.producer = producer
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
@@ -67,7 +67,7 @@ class PublishService:
         return PublishResponse(results=await asyncio.gather(*futures))
 
     async def serve(self, stream: ServerStream) -> None:
-        """Handle one stream until the client has no more and everything has its result."""
+        """Serve one stream until the client has finished sending and every record is answered."""
         publishing = _PublishStream(self, stream)
         await publishing.results.serve(publishing.read())
 
@@ -91,7 +91,7 @@ class PublishService:
         done(result)
 
     async def _send(self, call: Call, record: PublishRecord, topic: str, done: Done) -> None:
-        """The producer writes as the node, so the caller's permission is checked here."""
+        """Check the caller's permission, because the producer writes as the node, and send."""
         answer = partial(_answer, record.id, done)
         topic = record.topic or topic
         while True:

@@ -1,11 +1,8 @@
-"""Cuts a stored payload between its records, so that one batch makes several messages.
+"""Splits a stored payload at record boundaries, so that one batch can be sent as several messages.
 
-A few MiB on disk may be 64 MiB of records. They are inflated as they are sent, a run at a time: a
-reader that is slow, or one of many, costs the node a run of records and no batch. Records are not
-parsed; their lengths are all that is looked at.
-
-Rejected: inflating the whole batch and cutting that, which is shorter, and holds all of it for as
-long as the reader takes.
+A few MiB on disk may hold 64 MiB of records. They are decompressed one run at a time as they are
+sent, so each reader costs the node only one run. Decompressing the whole batch would be simpler,
+but would hold all of it for as long as a slow reader takes. Only the records' lengths are parsed.
 """
 
 from __future__ import annotations
@@ -22,22 +19,25 @@ from streamlog.model.record_set import RECORD_TAG, MalformedPayload, new_decompr
 
 
 class Run(NamedTuple):
-    """Whole records that follow each other."""
+    """The size and number of some consecutive whole records."""
 
     size_bytes: int
     records: int
 
 
 class RecordRuns:
-    """One payload, from its first record to its last.
+    """Reads one payload in runs, from its first record to its last.
 
-    Invariant: `_ahead` is what was inflated and not read, and begins where a record begins.
+    Invariant: `_ahead` holds the bytes that are decompressed but not yet read, and begins at a
+    record boundary.
     """
 
     def __init__(self, payload: bytes, codec: int, content_bytes: int, run_bytes: int) -> None:
-        """`content_bytes`: of the payload when it is inflated; `run_bytes`: of a run, at least 16,
-        unless its one record is larger."""
-        # A decompressor of its own: others would come in between.
+        """Take the payload's decompressed size in `content_bytes`.
+
+        `run_bytes` must be at least 16. A run exceeds it only if it is a single larger record.
+        """
+        # A shared decompressor would be used by other tasks between two reads.
         self._source: IO[bytes] | zstandard.ZstdDecompressionReader = (
             BytesIO(payload) if codec == CODEC_NONE else new_decompressor().stream_reader(payload)
         )
@@ -45,10 +45,10 @@ class RecordRuns:
         self._run_bytes = run_bytes
         self._ahead = b""
         self.passed = 0
-        """Records that were read."""
+        """The number of records that have been read."""
 
     def next(self, records_max: int) -> Run | None:
-        """What `read` would read now; None at the end. Raises MalformedPayload."""
+        """Return the next run without consuming it, or None at the end. Raises MalformedPayload."""
         self._ahead += self._inflated(self._run_bytes - len(self._ahead))
         ahead, size, records = self._ahead, 0, 0
         while size < len(ahead) and records < records_max:
@@ -63,7 +63,7 @@ class RecordRuns:
         return Run(size, records) if records else None
 
     async def read(self, run: Run) -> AsyncIterator[bytes]:
-        """The records of a run that `next` told, in parts; others have their turn in between."""
+        """Yield the bytes of the run that `next` returned, letting other tasks run between parts."""
         part, self._ahead = self._ahead[: run.size_bytes], self._ahead[run.size_bytes :]
         self.passed += run.records
         missing = run.size_bytes

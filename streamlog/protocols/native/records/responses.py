@@ -1,15 +1,15 @@
-"""From stored batches to messages that a subscriber takes.
+"""Turns stored batches into the messages that a subscriber receives.
 
-The payload of a stored batch is a serialized RecordSet, and SubscribeResponse has its records under
-the same field number. So a batch is checked, inflated and passed on in three C calls, with the
-offsets and times in a few fields behind it: no work per record is done here, except where a batch
-is cut: because it begins before the offset asked for, or is more than a message (`record_runs`).
+A stored payload is a serialized RecordSet, and SubscribeResponse uses the same field number for its
+records. So a batch is checked, decompressed and forwarded in three C calls, with its offsets and
+times appended as a few fields. Work per record is needed only to split a batch that begins before
+the requested offset or exceeds one message (`record_runs`).
 
 Invariants:
 - A message has at most RECORDS_BYTES of records, or a single record that is larger.
-- No message is larger than its subscriber takes. A record that would make one ends the
-  subscription, and the error says which it is: the subscriber can go on behind it.
-- Messages above RECORDS_BYTES are bounded for the node, over all subscribers.
+- No message exceeds its subscriber's limit. A record that is too large ends the subscription, with
+  an error that identifies it, so the subscriber can resume after it.
+- Messages larger than RECORDS_BYTES share one budget across all subscribers of the node.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from streamlog.v1.record_service_pb2 import SubscribeResponse
 
 RECORDS_BYTES: Final = 1024 * 1024
 FIELDS_BYTES: Final = 64
-"""At most, of what stands in a message behind its records."""
+"""The maximum size of the fields that follow the records in a message."""
 ROOM_WITHIN_S: Final = 30.0
-"""How long a large record waits for those of other subscribers to be taken."""
+"""How long a large record waits for room in the node's budget."""
 
 
 class Responses:
-    """What one subscriber is sent."""
+    """Builds and sends the messages of one subscriber."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class Responses:
         large_budget: ByteBudget,
         message_bytes_max: int,
     ) -> None:
-        """`large_budget`: of the node, for messages above RECORDS_BYTES."""
+        """Take `large_budget`, the node's budget for messages larger than RECORDS_BYTES."""
         self._stream = stream
         self._decompressor = decompressor
         self._large_budget = large_budget
@@ -56,9 +56,9 @@ class Responses:
         self._records_bytes = min(RECORDS_BYTES, message_bytes_max - FIELDS_BYTES)
 
     async def send(self, stored: StoredBatch) -> None:
-        """The batch's records from the offset asked for on; of a control batch nothing.
+        """Send a batch's records from the requested offset on. Control batches are skipped.
 
-        Raises DataCorrupt, StreamlogError(MESSAGE_TOO_LARGE, OVERLOADED).
+        Raises DataCorrupt, or StreamlogError with MESSAGE_TOO_LARGE or OVERLOADED.
         """
         batch = stored.batch
         if batch.format_and_flags & CONTROL:

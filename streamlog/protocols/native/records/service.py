@@ -1,4 +1,4 @@
-"""The gateway of one node: the client inside it and the services in front of it."""
+"""Composes RecordService from the node's internal client and the handlers that use it."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ from streamlog.v1.record_service_pb2 import PublishRequest
 
 SERVICE_NAME: Final = "streamlog.v1.RecordService"
 BATCHES_IN_FLIGHT: Final = 1
-"""Of a partition: while one is made durable, the next one fills with all that comes."""
+"""The limit per partition. While one batch is being committed, the next one collects records."""
 
 _LOG = logging.getLogger(__name__)
 
 
 class RecordService:
-    """RecordService of one node."""
+    """Serves Publish and Subscribe on one node, and owns the node's internal client."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class RecordService:
         local: Sequence[Service],
         view: ClusterView,
     ) -> None:
-        """`local` are the services of this node that the client inside may call."""
+        """Take in `local` the services of this node that the internal client may call."""
         config = settings.now
         address = config.advertised
         connector = NodeConnector(ports.network, local, lambda called: called == address)
@@ -77,7 +77,7 @@ class RecordService:
             config.subscribe_message_bytes,
         )
         self.large_budget = self._subscribe.large_budget
-        """To be looked at."""
+        """The budget for large messages to subscribers, exposed for inspection."""
         self._view = view
         self._tasks = Tasks(self._defect)
 
@@ -110,7 +110,7 @@ class RecordService:
         )
 
     async def _follow_topics(self) -> None:
-        """This node knows at once what other clients find out with time."""
+        """Refresh the producer's metadata whenever the node's own metadata changes."""
         while True:
             await self._view.changed()
             self._producer.refresh_soon()

@@ -1,8 +1,7 @@
-"""Subscribe: the records of a topic, pushed as they commit, decoded as far as protobuf goes
-(`responses`).
+"""Serves Subscribe, which pushes a topic's records as plain protobuf messages when they commit.
 
-Invariant: at most PREFETCH_BYTES a leader, one batch and one response wait for a subscriber that
-does not read; HTTP/2 flow control holds the rest back.
+Invariant: for a subscriber that does not read, the node holds at most PREFETCH_BYTES per leader,
+one batch and one response. HTTP/2 flow control holds back the rest.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ SUBSCRIPTIONS_MAX: Final = 2_000
 PREFETCH_BYTES: Final = 256 * 1024
 RESPONSE_BYTES: Final = 64 * 1024
 MESSAGE_BYTES_MIN: Final = 1024
-"""Least that a subscriber can say it takes."""
+"""The smallest limit on message size that a subscriber may request."""
 
 MakeConsumer = Callable[[], Consumer]
 
@@ -46,14 +45,14 @@ class SubscribeService:
         large_budget: ByteBudget,
         message_bytes: int,
     ) -> None:
-        """`make_consumer` makes a consumer with PREFETCH_BYTES and RESPONSE_BYTES."""
+        """Take `make_consumer`, which creates a consumer with PREFETCH_BYTES and RESPONSE_BYTES."""
         self._make_consumer = make_consumer
         self._view = view
         self._decompressor = new_decompressor()
         self.large_budget = large_budget
-        """Of records that are on their way to subscribers in a message of their own."""
+        """Bounds the large records that are being sent in messages of their own."""
         self.message_bytes = message_bytes
-        """Largest message to a subscriber that does not say what it takes."""
+        """The largest message for a subscriber that sets no limit itself."""
         self._subscriptions = Shares(SUBSCRIPTIONS_MAX)
 
     @property
@@ -108,7 +107,7 @@ class _Subscription:
     ) -> None:
         self._request, self._consumer, self._view = request, consumer, view
         self._left: dict[TopicPartition, int] = {}
-        """With `until_end`: partitions that are not read to the end, and where that is."""
+        """With `until_end`, the end offset of each partition that is not finished yet."""
 
     async def begin(self) -> None:
         """Find out where to begin, and where to end."""
@@ -149,7 +148,7 @@ class _Subscription:
         return starts
 
     async def push(self, responses: Responses) -> None:
-        """Send what comes, until the end if there is one."""
+        """Send records as they arrive, and stop at the end offsets if `until_end` is set."""
         if self._request.until_end and not self._left:
             return
         try:
@@ -168,11 +167,11 @@ class _Subscription:
         return not self._left
 
     async def follow(self) -> None:
-        """Take up partitions that are added to the topic, from their first offset."""
+        """Subscribe to partitions that are added to the topic, from their first offset."""
         name, known = self._request.topic, len(self._consumer.assignment)
         all_of_it = not self._request.partitions and not self._request.until_end
         while True:
-            # First a look: some may have come while the subscription began.
+            # Check before waiting, because partitions may have been added during the start.
             topic = self._view.topic(name)
             if all_of_it and topic is not None and len(topic.partitions) > known:
                 known = len(topic.partitions)

@@ -74,7 +74,7 @@ def test_a_topic_is_created_changed_and_deleted(visitor, client):
     admin, settings = client.admin(), "/topic/settings?topic=made"
     refused = visitor.submit("/topics/new", action="create", name="made", partitions="many")
     assert refused.status_code == 400
-    assert "partitions is 'many'; allowed is a whole number, 1 to 10000" in text_of(refused)
+    assert "partitions is 'many', but must be a whole number, 1 to 10000" in text_of(refused)
     assert 'value="made"' in refused.text, "what was typed stays"
     form = {"name": "made", "partitions": "2", "retention.ms": "12h"}
     assert "made was created" in text_of(visitor.submit("/topics/new", action="create", **form))
@@ -199,7 +199,7 @@ def test_a_reset_does_what_its_preview_showed(visitor, client, topic):
     visitor.submit(str(preview.url), action="reset", offsets=offsets)
     assert admin.group_offsets(topic)[pair].offset == end
     assert "out of range: offset 999" in visitor.read("/group/reset", group=topic, to=999)
-    assert "there already" in visitor.read("/group/reset", group=topic, to=end)
+    assert "already at these offsets" in visitor.read("/group/reset", group=topic, to=end)
 
 
 class Elements(HTMLParser):

@@ -153,9 +153,9 @@ class Console:
             if not self._guard.is_genuine(request.headers, cookie, visit.form["token"]):
                 raise Refused(
                     403,
-                    "this form is from another site, or from before the console was started;"
-                    " nothing was done. Open the page again. If this persists behind a proxy, start"
-                    " the console with --public-url.",
+                    "this form came from another site, or was opened before the console started, so"
+                    " nothing was done. Reload the page. If this persists behind a proxy, start the"
+                    " console with --public-url.",
                 )
         if visit.path == LOGIN:
             return (
@@ -176,7 +176,7 @@ class Console:
             raise Refused(
                 403,
                 "the cluster has no logins, so whoever reaches this console could do anything."
-                " Close the cluster, or start the console on loopback or with --insecure.",
+                " Secure the cluster, or start the console on loopback or with --insecure.",
             )
         return await _act(page, visit) if is_post else await page.show(visit)
 
@@ -234,7 +234,7 @@ async def _form_of(request: Request) -> Fields:
         async for part in request.stream():
             body += part
             if len(body) > FORM_BYTES_MAX:
-                raise Refused(413, f"a form may have {FORM_BYTES_MAX >> 20} MiB")
+                raise Refused(413, f"a form may have at most {FORM_BYTES_MAX >> 20} MiB")
     except ClientDisconnect:
         raise Refused(400, "the form was cut off") from None
     fields = parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=200)

@@ -51,7 +51,7 @@ class Fields(dict[str, str]):
         if re.fullmatch("[0-9]{1,19}", text) and low <= int(text) <= high:
             return int(text)
         allowed = f"{low} or more" if high == OFFSET_MAX else f"{low} to {high}"
-        raise ValueError(f"{name} is {text!r}; allowed is a whole number, {allowed}")
+        raise ValueError(f"{name} is {text!r}, but must be a whole number, {allowed}")
 
     def place(self, name: str) -> Place:
         """Times without a zone are UTC, as all that the console shows. Raises ValueError."""

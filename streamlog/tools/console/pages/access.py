@@ -64,7 +64,7 @@ async def add_acl(visit: Visit) -> Response:
     """A name that ends with * is a prefix; an empty one stands for all."""
     form = visit.form
     if (operation := Operation.__members__.get(form["operation"])) is None:
-        raise ValueError(f"operation is none of {', '.join(Operation.__members__)}")
+        raise ValueError(f"operation must be one of {', '.join(Operation.__members__)}")
     name = form["name"].strip() or ANY
     prefixed = name != ANY and name.endswith(ANY)
     acl = Acl(
@@ -90,7 +90,7 @@ async def remove(visit: Visit) -> Response:
 
 def _type(fields: Fields) -> ResourceType:
     if (kind := ResourceType.__members__.get(fields["type"])) is None:
-        raise ValueError(f"type is none of {', '.join(ResourceType.__members__)}")
+        raise ValueError(f"type must be one of {', '.join(ResourceType.__members__)}")
     return kind
 
 

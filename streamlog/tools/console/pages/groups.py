@@ -113,7 +113,7 @@ async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]
         if topic in ("", each.topic) and number in (None, each.partition)
     ]
     if not pairs:
-        raise ValueError("the group reads no such partition, and has committed nothing there")
+        raise ValueError("the group reads no such partition, and has no committed offset for it")
     bounds = await bounds_of(visit.admin, pairs)
     async with visit.reading():
         wanted = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)

@@ -146,7 +146,9 @@ async def redrive(visit: Visit) -> Response:
         async with asyncio.timeout(REDRIVE_S):
             count = await visit.admin.redrive_dead_letters(name, where=where, limit=limit)
     except TimeoutError:
-        raise TimeoutError(f"not done within {REDRIVE_S} s; the list has those left") from None
+        raise TimeoutError(
+            f"the redrive did not finish within {REDRIVE_S} s; the list shows the remaining dead letters"
+        ) from None
     told = f"Redrove {counted(count, 'dead letter')}."
     return visit.done(told, visit.path, queue=name, error=error)
 

@@ -38,7 +38,7 @@ async def browse(visit: Visit) -> Response:
         elif (kept := cursors.get(query["cursor"])) is not None:
             remaining = kept
         else:
-            raise ValueError("this search is too old to go on with; search again")
+            raise ValueError("this search has expired; search again")
         found = await search(visit.client, remaining, _filter(visit), newest=not query["from"])
         return found, cursors.put(found.remaining, visit.caller) if found.remaining else ""
 
@@ -101,7 +101,9 @@ async def produce(visit: Visit) -> Response:
         try:
             value = bytes.fromhex(form["value"])
         except ValueError:
-            raise ValueError("the value is not hex; write two digits a byte: 00 ff 1a") from None
+            raise ValueError(
+                "the value is not hex; write two digits per byte, such as 00 ff 1a"
+            ) from None
     key, partition = form["key"].encode() or None, form.number("partition")
     async with visit.client.producer(delivery_timeout_ms=PRODUCE_MS) as producer:
         at = await producer.send(topic, value, key=key, headers=headers, partition=partition)

@@ -177,7 +177,7 @@ class LocalCluster:
                 self.spawn(node)
         except OSError as error:
             raise CommandFailed(
-                f"can not start nodes in {self.directory}: {error.strerror}"
+                f"cannot start nodes in {self.directory}: {error.strerror}"
             ) from error
         await self.await_ready()
 
@@ -264,7 +264,7 @@ class LocalCluster:
                     waiting.remove(node)
             if waiting and asyncio.get_running_loop().time() > deadline:
                 raise CommandFailed(
-                    f"node {waiting[0]} does not serve after {START_TIMEOUT_S:.0f} s;"
+                    f"node {waiting[0]} is not ready after {START_TIMEOUT_S:.0f} s;"
                     f"{self._end_of_log(waiting[0])}"
                 )
             if waiting:

@@ -37,7 +37,7 @@ DIFFERENT = {
         "test_delete_message_using_old_receipt_handle": "'Messages' not in",
     },
     "the same error in other words": {
-        "test_publish_to_sqs_bad": "is no number",
+        "test_publish_to_sqs_bad": "is not a number",
         "test_publish_fifo_needs_group_id": "MessageGroupId parameter is required",
         "test_publish_with_message_structure_errors": "Message is not valid JSON",
         "test_topics::test_add_permission_errors": "Statement already exists",

@@ -139,7 +139,7 @@ class Application:
         except ClientDisconnect:
             return
         except Exception:
-            defect = AwsError("InternalFailure", "The gateway failed; its log says how.")
+            defect = AwsError("InternalFailure", "The gateway failed. See its log for details.")
             await exchange.response(defect)(scope, receive, send)
             raise
         finally:
@@ -211,7 +211,7 @@ class Application:
         if not self._keys.are_checked:
             # Else any web page could use a gateway on its reader's machine.
             if request.method != "POST" or "origin" in request.headers:
-                why = "Without signatures, the gateway takes only POST, and nothing from browsers."
+                why = "Without signatures, the gateway accepts only POST, and no requests from browsers."
                 raise AwsError("AccessDenied", why)
             await self._read(exchange, ANONYMOUS)
             return signature or _ANYBODY
@@ -236,7 +236,7 @@ class Application:
         async for chunk in exchange.request.stream():
             if len(exchange.body) + len(chunk) > BODY_BYTES_MAX:
                 raise AwsError(
-                    "RequestEntityTooLarge", f"A request may have {BODY_BYTES_MAX} bytes."
+                    "RequestEntityTooLarge", f"A request may have at most {BODY_BYTES_MAX} bytes."
                 )
             exchange.body += chunk
             self._charge(exchange, account)

@@ -76,7 +76,7 @@ class Call:
         try:
             after = urlsafe_b64decode(token := self.parameters.text("NextToken")).decode()
         except ValueError:
-            raise invalid("NextToken", token, "It must be one that an answer gave") from None
+            raise invalid("NextToken", token, "It must come from an earlier response") from None
         keys = sorted(key for key in items if key > after)
         following = urlsafe_b64encode(keys[size - 1].encode()).decode() if keys[size:] else None
         return [items[key] for key in keys[:size]], following
@@ -170,7 +170,7 @@ def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:
         if not 1 <= len(key) <= 128:
             raise bad_tag_key()
         if len(value or "") > 256:
-            raise invalid("Tags", value, "A tag's value may have 256 characters")
+            raise invalid("Tags", value, "A tag's value may have at most 256 characters")
     return prefixed(TAG, tags)
 
 

@@ -168,7 +168,7 @@ def _of_text(name: str, operand: object) -> Test:
 
 def _wildcard(pattern: str) -> Callable[[str], object]:
     if pattern.count("*") > WILDCARDS_MAX:
-        raise _invalid(f"A wildcard pattern may have {WILDCARDS_MAX} of *")
+        raise _invalid(f"A wildcard pattern may have at most {WILDCARDS_MAX} asterisks")
     return re.compile(translate(re.sub(r"[?\[]", r"[\g<0>]", pattern))).match
 
 
@@ -176,7 +176,7 @@ def _cidr(block: str) -> Callable[[str], bool]:
     try:
         network = ip_network(block, strict=False)
     except ValueError:
-        raise _invalid(f"{block:.100} is no CIDR block, such as 10.0.0.0/24") from None
+        raise _invalid(f"{block:.100} is not a CIDR block such as 10.0.0.0/24") from None
 
     def test(text: str) -> bool:
         try:

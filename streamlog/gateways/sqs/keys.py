@@ -29,7 +29,9 @@ def read_keys(path: Path) -> dict[str, str]:
         if found := _KEY.fullmatch(text := line.partition("#")[0].strip()):
             keys[found[1]] = text
         elif text:
-            raise ValueError(f"line {number} of {path} is not one API key, {API_KEY}ID_SECRET")
+            raise ValueError(
+                f"line {number} of {path} is not one API key of the form {API_KEY}ID_SECRET"
+            )
     return keys
 
 

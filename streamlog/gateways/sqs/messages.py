@@ -167,7 +167,7 @@ def _given_attribute(name: str, given: Parameters, bad_number: str) -> Attribute
             "Attribute name can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.)"
             " characters."
             if re.search("[^A-Za-z0-9_.-]", name)
-            else "It may have 256 characters, periods only between words, and none of the prefixes"
+            else "It may have at most 256 characters, periods only between words, and none of the prefixes"
             f" {', '.join(_RESERVED)}"
         )
         why = f"The message attribute name '{name:.300}' is invalid. {why}"
@@ -194,7 +194,7 @@ def _given_attribute(name: str, given: Parameters, bad_number: str) -> Attribute
     elif attribute.type.startswith("Number") and not _is_number(attribute.text):
         raise AwsError(
             bad_number,
-            f"The message attribute '{name}' is no number: {attribute.text:.100}. A number is 0, or has"
+            f"The message attribute '{name}' is not a number: {attribute.text:.100}. A number is 0, or has"
             f" up to {NUMBER_DIGITS_MAX} significant digits and a magnitude from 1e-128 to 1e126.",
         )
     else:

@@ -99,7 +99,7 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
     attributes = attributes_of(given, ATTRIBUTES_MAX, "ParameterValueInvalid")
     message = Message(body, attributes, group, system)
     if message.size_bytes > (most := topic_message_bytes(topic)):
-        why = f"Message too long: {message.size_bytes} bytes, allowed are {most}"
+        why = f"Message too long: {message.size_bytes} bytes, but the limit is {most}"
         raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
     if not (structure := given.text("MessageStructure")):
         return message

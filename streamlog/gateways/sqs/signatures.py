@@ -90,7 +90,8 @@ def _check_time(time: str, date: str, now_s: float) -> None:
     if abs(now_s - signed_s) > SKEW_S or not time.startswith(date):
         now = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
         why = (
-            f"The request was signed at {time} for {date}, and it is {now}; 15 minutes are allowed."
+            f"The request was signed at {time} for {date}, but it is now {now}."
+            " The times may differ by at most 15 minutes."
         )
         raise AwsError("RequestExpired", why)
 

@@ -91,7 +91,7 @@ def test_a_fresh_dev_cluster_does_not_alarm_and_a_dying_one_is_reported(tmp_path
     with dev(tmp_path / "dev") as shell:
         there = {"STREAMLOG_BOOTSTRAP": shell.bootstrap}
         finds(["cluster_open"], **there)
-        assert shell.decided("doctor").stdout.startswith("NOTICE    the cluster is open")
+        assert shell.decided("doctor").stdout.startswith("NOTICE    the cluster is unsecured")
         for node in (2, 3):
             os.kill(int((tmp_path / f"dev/node-{node}.pid").read_text()), signal.SIGKILL)
         sick = ["no_majority", "partitions_without_leader", "node_down", "node_down"]
@@ -176,7 +176,7 @@ def test_what_a_user_may_not_see_is_not_told_as_well(closed, as_admin, tmp_path)
     with Client(closed.bootstrap, security=closed.security) as client:
         client.admin().create_user("watcher", "of the watcher")
         (blind,) = finds(["not_permitted"], **watcher)
-        assert "lack of rights: the cluster" in blind["problem"]
+        assert "lack of permissions: the cluster" in blind["problem"]
         client.admin().alter_access(
             put=[Acl("User:watcher", Operation.DESCRIBE, ResourceType.CLUSTER)]
         )

@@ -100,7 +100,7 @@ class Operator:
         def told() -> bool:
             done = self.shell.run("cluster", "status")
             if done.returncode == 0:
-                assert ("the cluster is open" in done.stderr) == is_open
+                assert ("the cluster is unsecured" in done.stderr) == is_open
             # This shell has an empty STREAMLOG_BOOTSTRAP, which every command points out.
             advice = re.sub(r"note: STREAMLOG_BOOTSTRAP is set but empty.*\n", "", done.stderr)
             return done.returncode == 0 and (step in advice if step else not advice)

@@ -66,7 +66,7 @@ class Protection:
         for is_before, step in _STEPS:
             if behind := self._where(is_before):
                 if self._silent:  # it may be a step behind, and would be cut off
-                    return f"have {nodes_named(self._silent)} run and answer, with this release"
+                    return f"start {nodes_named(self._silent)} on the current release"
                 if self.version < cluster_version.ACCESS:
                     return "streamlog cluster raise-version"
                 return step.format(nodes_named(behind) + (", one at a time," if behind[1:] else ""))

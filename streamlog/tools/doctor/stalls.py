@@ -62,7 +62,7 @@ class Holding:
     def why_not_skip(self) -> str:
         """A sentence that says why skipping is not offered. It is empty if `can_skip`."""
         if not self.is_one_record:
-            return "The member took them together, so it is not known which one it is working on."
+            return "The member received these records as a batch, so it is not known which one it is working on."
         if not self.is_cause:
             return "The member may only be slow."
         if not self.is_next:

@@ -163,7 +163,7 @@ class Survey:
 
     async def _rights(self, cluster: ClusterDescription | None) -> str:
         """Who asks. Lists leave out silently what a user may not see, so that is noted here."""
-        me = await self.ask("the user's rights", self.admin.who_am_i)
+        me = await self.ask("the user's permissions", self.admin.who_am_i)
         if me is None or not me.principal.startswith(USER):
             return ""
         own = {me.principal, f"{USER}*", *(ROLE + role for role in me.roles)}
@@ -172,7 +172,7 @@ class Survey:
             (ResourceType.GROUP, "some groups and queues"),
         ):
             check = partial(self.admin.check_access, kind)
-            if cluster is None or (told := await self.ask("the user's rights", check)) is None:
+            if cluster is None or (told := await self.ask("the user's permissions", check)) is None:
                 continue
             allowed = [
                 each.allowed

@@ -15,9 +15,9 @@ def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
         if (gap.subject, gap.cause) == (CLUSTER, Cause.FAILURE):
             yield Symptom(
                 f"no node answers ({gap.detail})",
-                "Check the addresses and TLS settings, and that the nodes run. A node that has just"
-                " started answers once a majority of the controllers runs; its /readyz and its log"
-                " say what it waits for.",
+                "Check the addresses and TLS settings, and that the nodes are running. A node that has"
+                " just started answers only once a majority of the controllers is running. Its /readyz"
+                " endpoint and its log say what it is waiting for.",
             )
 
 
@@ -25,8 +25,8 @@ def login_refused(facts: Facts) -> Iterator[Symptom]:
     """The credentials are missing, wrong, expired or revoked."""
     if refused := [gap for gap in facts.gaps if gap.cause is Cause.LOGIN]:
         yield Symptom(
-            f"the cluster wants a valid login ({refused[0].detail})",
-            "Give --user and --password-file, or --token-file, or a profile that has them.",
+            f"the cluster requires a valid login ({refused[0].detail})",
+            "Pass --user and --password-file, or --token-file, or use a profile that sets them.",
         )
 
 
@@ -53,7 +53,7 @@ def not_permitted(facts: Facts) -> Iterator[Symptom]:
 
 def _unchecked(denied: list[Gap]) -> str:
     subjects = first_of(gap.subject for gap in denied)
-    return f"not checked for lack of rights: {subjects} ({denied[0].detail})"
+    return f"not checked for lack of permissions: {subjects} ({denied[0].detail})"
 
 
 def not_checked(facts: Facts) -> Iterator[Symptom]:
@@ -69,5 +69,5 @@ def not_checked(facts: Facts) -> Iterator[Symptom]:
         subjects = first_of(dict.fromkeys(gap.subject for gap in failed))
         yield Symptom(
             f"not checked: {subjects} ({failed[0].detail})",
-            "Mend what else was found, and look again.",
+            "Fix any other problems in this report, and run the doctor again.",
         )

@@ -52,8 +52,8 @@ def group_missed_records(facts: Facts) -> Iterator[Symptom]:
             yield Symptom(
                 f"group {group.name} missed up to {counted(sum(missed.values()), 'record')}, deleted"
                 f" from {first_of(map(_name, missed))} before it read them",
-                "Keep records longer, or read faster. To go on with the oldest that are left, reset"
-                " the group: the command previews that, and --yes does it.",
+                "Increase the topic's retention, or consume faster. To continue with the oldest"
+                " remaining records, reset the group. The command shows a preview. Add --yes to apply it.",
                 command(
                     "group reset",
                     group.name,
@@ -75,8 +75,8 @@ def group_near_retention(facts: Facts) -> Iterator[Symptom]:
                 behind, kept, setting = near
                 yield Symptom(
                     f"group {group.name} is {behind} behind in {_name(each)}, which keeps {kept}",
-                    "Start more consumers, or faster ones. Until they have caught up, keep records"
-                    " longer, if the disks have room.",
+                    "Start more consumers, or faster ones. Until they have caught up, increase the"
+                    " topic's retention if the disks have room.",
                     command("topic alter", each.topic, set=setting),
                 )
                 break
@@ -125,13 +125,13 @@ def _stuck_on(group: GroupDescription, cause: Holding) -> Symptom:
     look = command("consume", held.topic, partition=held.partition, **offsets)
     problem = f"group {group.name} is stuck: {cause.text}"
     if not cause.can_skip:
-        advice = "Look at the consumer's log. The command prints what the member holds."
+        advice = "Look at the consumer's log. The command prints the records that the member holds."
         return Symptom(problem, f"{cause.why_not_skip} {advice}", look)
     return Symptom(
         problem,
-        f"Look at the consumer's log, and at the record ({look}). If it can never be handled, skip"
-        " it: the command previews that, and --yes does it. Then restart the consumer if it still"
-        " hangs.",
+        f"Look at the consumer's log, and at the record ({look}). If the record can never be"
+        " processed, skip it. The command shows a preview. Add --yes to apply it. Then restart the"
+        " consumer if it still hangs.",
         command(
             "group reset", group.name, topic=f"{held.topic}:{held.partition}", to=held.end_offset
         ),
@@ -165,7 +165,7 @@ def group_problem(facts: Facts) -> Iterator[Symptom]:
             who = f"member {found[0].member_id} " if found[0].member_id else ""
             yield Symptom(
                 f"group {group.name}: {who}{found[0].detail}",
-                "Restart a consumer that hangs; correct the subscription, or create the topic, where"
-                " one is missing. The command shows each member's client id and host.",
+                "If a consumer hangs, restart it. If a topic is missing, create it or correct the"
+                " subscription. The command shows each member's client id and host.",
                 command("group describe", group.name),
             )

@@ -21,9 +21,9 @@ NODES_FOR_A_FAILURE: Final = 3
 _DISK_FULL: Final = ("disk_full",)
 _CLOCKS: Final = ("clock_wrong", "clocks_disagree")
 _MAKE_ROOM: Final = (
-    "Add space, or delete old records of the largest topics, which the command lists: lower their"
-    " retention.ms or retention.bytes, or run streamlog topic trim TOPIC --before OFFSET. Never"
-    " delete files in the data directory."
+    "Add disk space, or delete old records from the largest topics, which the command lists. To"
+    " delete records, lower the topic's retention.ms or retention.bytes, or run"
+    " streamlog topic trim TOPIC --before OFFSET. Never delete files in the data directory."
 )
 
 
@@ -40,16 +40,16 @@ def no_majority(facts: Facts) -> Iterator[Symptom]:
     down = [node.node_id for node in controllers if not node.live]
     if 2 * len(down) < len(controllers):
         yield Symptom(
-            "the metadata has no leader, although a majority of the controllers runs",
-            "An election takes seconds. If this lasts, /readyz and the log of each controller say"
-            " what it waits for.",
+            "the metadata has no leader, although a majority of the controllers is running",
+            "An election takes a few seconds. If the problem persists, each controller's /readyz"
+            " endpoint and log say what it is waiting for.",
         )
         return
     left = [node.address for node in controllers if node.live]
     yield Symptom(
         f"the metadata has no leader: {len(down)} of {len(controllers)} controllers are down",
-        f"Start {nodes_named(down)}, or mend the network. Only if their disks are gone for good,"
-        " see what a forced recovery would keep.",
+        f"Start {nodes_named(down)}, or fix the network. Consider a forced recovery only if"
+        " their disks are permanently lost. A dry run shows what it would keep.",
         command("cluster force-recover --dry-run", node=left[0]) if left else "",
     )
 
@@ -59,9 +59,9 @@ def node_down(facts: Facts) -> Iterator[Symptom]:
     for node in facts.nodes:
         if not node.live:
             yield Symptom(
-                f"node {node.node_id} ({node.address}) is down, or cut off",
-                "Start it; the last line of its log says why it ended. If its disk is gone, start"
-                f" a new node, then: streamlog node replace {node.node_id} --with NEW",
+                f"node {node.node_id} ({node.address}) is down or unreachable",
+                "Start the node. The last line of its log says why it stopped. If its disk is lost,"
+                f" start a new node and run: streamlog node replace {node.node_id} --with NEW",
             )
 
 
@@ -70,9 +70,10 @@ def node_silent(facts: Facts) -> Iterator[Symptom]:
     for node in facts.nodes:
         if node.live and facts.health.get(node.node_id) is None:
             yield Symptom(
-                f"node {node.node_id} does not answer: what is wrong with it is not known",
-                f"Other nodes hear of it. Check that clients can reach {node.address} (its setting"
-                " advertised, firewalls), and that it is not overloaded.",
+                f"node {node.node_id} does not answer, so its health is unknown",
+                f"The other nodes are in contact with it. Check that clients can reach {node.address}:"
+                " look at the node's setting 'advertised' and at any firewalls. Also check that the"
+                " node is not overloaded.",
             )
 
 
@@ -89,7 +90,7 @@ def clock_wrong(facts: Facts) -> Iterator[Symptom]:
         if name in _CLOCKS:
             yield Symptom(
                 problem,
-                "Switch NTP on where the clock is wrong. The node needs no restart.",
+                "Enable NTP on each machine whose clock is wrong. You need not restart the node.",
             )
 
 
@@ -97,7 +98,9 @@ def node_problem(facts: Facts) -> Iterator[Symptom]:
     """Whatever else a node reports, also one of a later release."""
     for name, problem in _reported(facts):
         if name not in _DISK_FULL + _CLOCKS:
-            yield Symptom(problem, f"Do as the node says; its log has the problem as {name}.")
+            yield Symptom(
+                problem, f"Follow the node's advice. For details, search its log for {name}."
+            )
 
 
 def _reported(facts: Facts) -> list[tuple[str, str]]:
@@ -129,8 +132,8 @@ def few_controllers(facts: Facts) -> Iterator[Symptom]:
     active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
     if len(controllers) < NODES_FOR_A_FAILURE <= len(active):
         yield Symptom(
-            f"the metadata is kept only by {nodes_named(controllers)}",
-            "Let three nodes be controllers.",
+            f"the metadata is stored only on {nodes_named(controllers)}",
+            "Make three nodes controllers.",
             command("cluster controllers", *sorted(active[:NODES_FOR_A_FAILURE])),
         )
 
@@ -141,14 +144,14 @@ def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
         if node.condition == "maintenance":
             yield Symptom(
                 f"node {node.node_id} is in maintenance",
-                "When the work on it is done, take it back into service.",
+                "When the maintenance is finished, return the node to service.",
                 command("node maintenance", node.node_id, "off"),
             )
         elif node.condition == "draining":
             yield Symptom(
-                f"node {node.node_id} is being drained, or was",
-                f"Once it is empty, {_removal(facts, node)}. Or take it back into service, which"
-                " the command does.",
+                f"node {node.node_id} is draining or drained",
+                f"Once it is empty, {_removal(facts, node)}. To return it to service"
+                " instead, run the command.",
                 command("node undrain", node.node_id),
             )
 
@@ -163,7 +166,7 @@ def _removal(facts: Facts, node: NodeDescription) -> str:
     others = sorted([*(each for each in controllers if each != node.node_id), *spare[:1]])
     if not others:
         return f"and another node is the controller, {removal}"
-    return f"name other controllers ({command('cluster controllers', *others)}) and {removal}"
+    return f"choose other controllers ({command('cluster controllers', *others)}) and {removal}"
 
 
 def version_not_raised(facts: Facts) -> Iterator[Symptom]:
@@ -171,8 +174,9 @@ def version_not_raised(facts: Facts) -> Iterator[Symptom]:
     cluster = facts.cluster
     if cluster and cluster.newest_cluster_version > cluster.cluster_version:
         yield Symptom(
-            f"the cluster has version {cluster.cluster_version}, and all nodes know"
+            f"the cluster has version {cluster.cluster_version}, but all nodes support version"
             f" {cluster.newest_cluster_version}",
-            "Raise it once the release has done well for a while: there is no way back.",
+            "Raise the cluster version once the new release has run well for a while. You cannot"
+            " lower it again.",
             command("cluster raise-version"),
         )

@@ -24,8 +24,8 @@ def partitions_without_leader(facts: Facts) -> Iterator[Symptom]:
     )
     yield Symptom(
         f"{counted(count, 'partition')} without a leader" + (f": {names}" if names else ""),
-        _start_nodes(facts, "An election takes seconds; look again.")
-        + " If a majority of the disks is gone for good, continue with a replica that is left:"
+        _start_nodes(facts, "An election takes a few seconds, so run the doctor again.")
+        + " If a majority of a partition's disks is permanently lost, recover it from a remaining replica:"
         " streamlog partition force-recover TOPIC PARTITION --node ADDRESS",
         command("cluster partitions --leaderless"),
     )
@@ -41,8 +41,8 @@ def under_replicated(facts: Facts) -> Iterator[Symptom]:
             f" {first_of(f'{topic}/{number}' for topic, number in pairs)}",
             _start_nodes(
                 facts,
-                "Replicas catch up by themselves. If this lasts, look at the disk and the network"
-                " of the node that is not in sync.",
+                "Replicas catch up automatically. If the problem persists, check the disk and the"
+                " network of the node that is not in sync.",
             ),
             command("topic describe", pairs[0][0]),
         )
@@ -62,11 +62,11 @@ def data_damaged(facts: Facts) -> Iterator[Symptom]:
                 for each in node.ranges
             )
             yield Symptom(
-                f"node {node.node_id} has {counted(node.range_count, 'damaged range')} not repaired"
-                f" yet, of {first_of(names)}",
-                "It repairs them from other replicas by itself; if this lasts, event"
-                " repair_postponed in its log says why. Where no replica is sound, put the file back"
-                " from a backup, or trim the topic past the damage. Check the disk.",
+                f"node {node.node_id} has {counted(node.range_count, 'damaged range')} awaiting"
+                f" repair in {first_of(names)}",
+                "The node repairs damage from other replicas automatically. If the problem persists,"
+                " the event repair_postponed in its log says why. If no replica is intact, restore"
+                " the file from a backup, or trim the topic past the damage. Also check the disk.",
             )
 
 
@@ -76,9 +76,9 @@ def replicas_lost(facts: Facts) -> Iterator[Symptom]:
         if names := [f"{each.topic}/{each.partition}" for each in node.replicas if each.lost]:
             yield Symptom(
                 f"node {node.node_id} has {counted(len(names), 'lost replica')}: {first_of(names)}",
-                "New replicas take their places by themselves, and the command lists those that are"
-                " being copied. A partition that has lost a majority has no leader, which is a"
-                " finding of its own. Check the disk.",
+                "The cluster replaces lost replicas automatically, and the command lists the copies"
+                " in progress. A partition that has lost a majority of its replicas has no leader,"
+                " which is reported separately. Also check the disk.",
                 command("partition moves"),
             )
 
@@ -91,6 +91,6 @@ def single_replica(facts: Facts) -> Iterator[Symptom]:
         if topic.replication_factor == 1:
             yield Symptom(
                 f"topic {topic.name} has only one replica",
-                "Give it three; its records are copied while clients go on.",
+                "Raise its replication factor to 3. Clients keep working while the records are copied.",
                 command("topic alter", topic.name, replication_factor=NODES_FOR_A_FAILURE),
             )

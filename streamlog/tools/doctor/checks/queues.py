@@ -38,8 +38,8 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
                 f"queue {queue.name} has a backlog of {counted(queue.backlog, 'message')}, and the"
                 f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
                 + (lost if queue.totals.deleted else ""),
-                "Start more workers. Until they have caught up, let the queue hold retention back,"
-                " if the disks have room.",
+                "Start more workers. Until they have caught up, set hold.retention if the disks"
+                " have room, so that retention does not delete the queue's messages.",
                 command("queue alter", queue.name, set="hold.retention=true"),
             )
 
@@ -50,7 +50,7 @@ def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
         if not queue.owner:
             yield Symptom(
                 f"queue {queue.name} has no owner",
-                "Take it over, logged in as the user of the application that it belongs to.",
+                "Log in as the user of the application that the queue belongs to, and take ownership.",
                 command("queue alter --take-ownership", queue.name),
             )
 
@@ -61,7 +61,7 @@ def queue_paused(facts: Facts) -> Iterator[Symptom]:
         if queue.paused:
             yield Symptom(
                 f"queue {queue.name} is paused {queue.paused}",
-                "When its workers can handle messages again, let it go on.",
+                "When its workers can process messages again, resume the queue.",
                 command("queue alter", queue.name, unset="paused"),
             )
 
@@ -98,8 +98,8 @@ def dead_letters(facts: Facts) -> Iterator[Symptom]:
             at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
             yield Symptom(
                 f"queue {name} has {at_least}{counted(count, 'dead letter')}",
-                f"See why they failed ({command('queue dlq list', name)}), fix that, and redrive"
-                " them; or give them up with streamlog queue dlq purge.",
+                f"See why they failed ({command('queue dlq list', name)}), fix the cause, and"
+                " redrive them. To discard them instead, use streamlog queue dlq purge.",
                 command("queue dlq redrive", name),
             )
     for target in {each.name: each for each in facts.sqs_dead_letters.values()}.values():
@@ -109,6 +109,6 @@ def dead_letters(facts: Facts) -> Iterator[Symptom]:
                 f"queue {target.name}, the SQS dead-letter queue of {first_of(sources)}, holds"
                 f" {counted(target.messages, 'message')}",
                 f"Look at the messages and fix the cause of their failure. {target.advice}"
-                " To give them up, call PurgeQueue.",
+                " To discard them, call PurgeQueue.",
                 command("queue receive", target.name, number=10),
             )

@@ -35,8 +35,9 @@ def _due(facts: Facts) -> list[tuple[int, int]]:
 def _renew(problem: str) -> Symptom:
     return Symptom(
         problem,
-        "Renew it in the directory that holds the cluster's CA (here: certs), or with your own CA,"
-        " and copy the files to the node's certs.dir. The node needs no restart.",
+        "Renew the certificate with your own CA, or with the command, in which certs stands for the"
+        " directory that holds the cluster's CA. Then copy the files to the node's certs.dir."
+        " You need not restart the node.",
         command("certs renew", "certs"),
     )
 
@@ -44,10 +45,11 @@ def _renew(problem: str) -> Symptom:
 def cluster_open(facts: Facts) -> Iterator[Symptom]:
     """A step of docs/operators/securing-a-cluster.md is left."""
     protection = Protection.of(facts)
-    remedy = f"The next step to close it: {protection.next_step}."
+    remedy = f"To secure the cluster, take this step next: {protection.next_step}."
     if protection.is_open:
         yield Symptom(
-            "the cluster is open: whoever reaches it may read and change everything", remedy
+            "the cluster is unsecured: anyone who can reach it can read and change everything",
+            remedy,
         )
     elif protection.next_step:
         yield Symptom("clients may connect without TLS", remedy)

@@ -96,7 +96,7 @@ async def test_damage_that_is_not_repaired_is_shown_and_is_not_all_well(
     assert (
         "2 topics, 19 partitions, 0 without a leader\n"
         "up to 40 records, 5.00 KiB on disk, 1 partition under-replicated\n"
-        "node 2 has 4 damaged ranges not repaired yet, of the metadata, rides/0, rides/4\n"
+        "node 2 has 4 damaged ranges awaiting repair in the metadata, rides/0, rides/4\n"
     ) in text
     assert text.endswith("what to do: streamlog doctor\n")
     code, text = await status(Nodes(), Output.JSON, capsys)
@@ -159,7 +159,7 @@ async def test_a_live_node_that_does_not_answer_may_have_some(
     silent = Nodes(n2=None)
     code, text = await status(silent, Output.TABLE, capsys)
     assert code == 1
-    assert "node 2 does not answer: what is wrong with it is not known\n" in text
+    assert "node 2 does not answer, so its health is unknown\n" in text
     code, text = await status(silent, Output.JSON, capsys)
     assert code == 1
     assert [node["damaged_ranges"] for node in json.loads(text)["nodes"]] == [0, None, 0]

@@ -82,7 +82,7 @@ def test_each_problem_of_a_node_is_one_finding(name):
 def test_more_damage_than_a_node_names_is_counted():
     ranges = tuple(DamagedRange(1, "t", n, 0, 9, of_snapshot=False) for n in range(6))
     (finding,) = found(health={1: NodeDamage(1, 2_000, ranges)})
-    assert finding.problem.endswith("ranges not repaired yet, of t/0, t/1, t/2, t/3, t/4, ...")
+    assert finding.problem.endswith("ranges awaiting repair in t/0, t/1, t/2, t/3, t/4, ...")
     assert "2000" in finding.problem
 
 

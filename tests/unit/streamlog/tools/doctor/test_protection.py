@@ -32,5 +32,5 @@ def test_one_node_keeps_a_cluster_open() -> None:
 def test_nothing_is_assumed_of_a_node_that_does_not_tell() -> None:
     """The next step could cut it off."""
     halfway = Protection(3, {1: replace(OPEN, peer_tls="optional"), 2: None})
-    assert halfway.next_step == "have node 2 run and answer, with this release"
+    assert halfway.next_step == "start node 2 on the current release"
     assert Protection(3, {1: CLOSED, 2: None}).is_open is None

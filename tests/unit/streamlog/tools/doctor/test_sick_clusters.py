@@ -158,7 +158,7 @@ def test_data_is_damaged(cluster_of):
     node.disk.flip_bits(path, node.disk.content(path).index(value))
     world.cluster.start(node)
     (damage,) = world.finds("data_damaged")
-    assert damage.problem == "node 1 has 1 damaged range not repaired yet, of orders/0"
+    assert damage.problem == "node 1 has 1 damaged range awaiting repair in orders/0"
     world.type("streamlog topic trim orders --before end --yes")
     world.finds()
 

@@ -1,7 +1,8 @@
-"""A cluster of real node processes on loopback, for whoever wants to kill some of them.
+"""Runs a cluster of real node processes on loopback, whose nodes can be killed and restarted.
 
-`streamlog dev` runs one until Ctrl-C; the demonstration and the benchmark kill and restart nodes
-of one. A node ends when the pipe on its standard input does, so none outlives this process.
+`streamlog dev` runs such a cluster until Ctrl-C. The demonstration and the benchmark kill and
+restart its nodes. A node exits when the pipe on its standard input closes, so no node outlives
+this process.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ HEALTH_PAUSE_S = 0.05
 HEALTH_TIMEOUT_MS = 1_000.0
 LOG_LINES_SHOWN = 5
 RESERVE, RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
-"""Of several nodes on one disk; a reserve is a real file."""
+"""The disk reserve is small, because it is a real file and several nodes share one disk."""
 LISTENERS = "STREAMLOG_LISTENERS"
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
@@ -43,18 +44,23 @@ ENTRY = str(Path(__file__).parents[1] / "cli" / "entry.py")
 
 
 def forget_client_variables() -> None:
-    """For a program with a cluster of its own: TLS and login in its environment are of another."""
+    """Remove the client's TLS and login variables from the environment.
+
+    A program that starts its own cluster calls this, because those variables are for another
+    cluster.
+    """
     for key in SECURITY_KEYS:
         os.environ.pop(f"STREAMLOG_{key.upper()}", None)
 
 
 def free_ports(count: int) -> list[int]:
-    """Consecutive ports of loopback that nothing listens on at the moment.
+    """Return consecutive loopback ports on which nothing is listening.
 
-    They lie below those that the system gives to whoever asks for any: a connection, or the direct
-    port of the node that starts first, must not take one before its node binds it.
+    The ports lie below the system's ephemeral range. Otherwise an outgoing connection, or the
+    direct
+    port of the first node to start, could take one of them before its node binds it.
 
-    Raises CommandFailed when there are none.
+    Raises CommandFailed if no such ports are found.
     """
     for _ in range(PORT_ATTEMPTS):
         first = PORTS.start + secrets.randbelow(len(PORTS) - count)
@@ -75,8 +81,21 @@ def _is_free(port: int) -> bool:
 
 
 class LocalCluster:
-    """Node processes 1 to `nodes`, their data under one directory: `node-1/`, `node-1.log`,
-    `node-1.pid`, ..."""
+    """A cluster of node processes on this machine, numbered from 1.
+
+    All their files are in one directory: `node-1/`, `node-1.log`, `node-1.pid`, and so on.
+
+    Args:
+        directory: The directory for the nodes' data, logs and credentials.
+        nodes: The number of nodes.
+        ports: The client port of each node. Free ports are chosen if none are given. The nodes'
+            operations ports directly follow the last one.
+        secure: Whether to use TLS, logins and audit files. `start` creates the certificates and the
+            admin's password if they are missing.
+        kafka: Whether to add Kafka listeners. They use the ports after the operations ports if
+            those are free.
+        defaults: Environment variables for the nodes. This process's environment overrides them.
+    """
 
     def __init__(
         self,
@@ -88,17 +107,12 @@ class LocalCluster:
         kafka: bool = False,
         defaults: Mapping[str, str] | None = None,
     ) -> None:
-        """`ports`: of the nodes in order, and as many above the last one for what operators ask
-        them; free ones are chosen when none are given. `secure`: with TLS, logins and audit files;
-        `start` makes certificates and the admin's password where there are none. `kafka`: with
-        listeners for Kafka's clients, on the ports above those for operators if these are free.
-        `defaults`: variables for the nodes, which those of the environment override."""
         self._defaults = {RESERVE: RESERVE_BYTES, **(defaults or {})}
         chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
         self.operations = {n: f"{HOST}:{chosen[nodes - 1] + n}" for n in range(1, nodes + 1)}
-        """Where the nodes answer /metrics, /healthz and /readyz."""
+        """The addresses at which the nodes answer /metrics, /healthz and /readyz."""
         above = [chosen[nodes - 1] + nodes + n for n in self.addresses if kafka]
         above = above if all(map(_is_free, above)) else free_ports(nodes)
         self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(above, start=1)}
@@ -107,33 +121,33 @@ class LocalCluster:
         self.ca_file = self.certs / "ca.crt"
         self.password_file = directory / "admin.password"
         self.token_file = directory / "admin.token"
-        """Where `streamlog dev` keeps an API key of the admin."""
+        """The file in which `streamlog dev` keeps an API key of the admin."""
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     @property
     def bootstrap(self) -> str:
-        """Addresses of all nodes, for clients."""
+        """The addresses of all nodes for native clients, separated by commas."""
         return ",".join(self.addresses.values())
 
     @property
     def kafka_bootstrap(self) -> str:
-        """The same for Kafka's clients."""
+        """The addresses of all nodes for Kafka clients, separated by commas."""
         return ",".join(self.kafka.values())
 
     @property
     def data_directories(self) -> list[Path]:
-        """Of the nodes in order."""
+        """The nodes' data directories, in the order of their ids."""
         return [self.directory / f"node-{node}" for node in self.addresses]
 
     @property
     def admin_login(self) -> dict[str, str]:
-        """As a profile has it; empty when the cluster is open."""
+        """The admin's login as profile settings. It is empty for an unsecured cluster."""
         login = {"ca_file": self.ca_file, "user": ADMIN, "password_file": self.password_file}
         return {key: str(value) for key, value in login.items() if self.secure}
 
     @property
     def client_environment(self) -> dict[str, str]:
-        """The admin's login as variables."""
+        """The admin's login as environment variables."""
         return {f"STREAMLOG_{key.upper()}": value for key, value in self.admin_login.items()}
 
     @property
@@ -144,29 +158,29 @@ class LocalCluster:
         return Security.from_variables(self.client_environment)
 
     def audit_file_of(self, node: int) -> Path:
-        """Where a secure node records logins, refusals and changes."""
+        """Return the file in which a secured node records logins, refusals and changes."""
         return self.directory / f"node-{node}.audit"
 
     def log_of(self, node: int) -> Path:
-        """Where the node's output goes."""
+        """Return the file that receives the node's output."""
         return self.directory / f"node-{node}.log"
 
     def pid_file_of(self, node: int) -> Path:
-        """Where the node's process id is, for whoever wants to kill it."""
+        """Return the file that holds the node's process id, so that a user can kill it."""
         return self.directory / f"node-{node}.pid"
 
     def pids(self) -> list[int]:
-        """Of the nodes that run."""
+        """Return the process ids of the running nodes."""
         return [p.pid for p in self._processes.values() if p.poll() is None]
 
     def exit_code(self, node: int) -> int | None:
-        """How the node ended; None while it runs."""
+        """Return the node's exit code, or None while it is running."""
         return self._processes[node].poll()
 
     async def start(self) -> None:
-        """Start all nodes and wait until they serve.
+        """Start all nodes and wait until they are ready.
 
-        Raises CommandFailed with the end of a node's log when one ended instead.
+        Raises CommandFailed, with the last lines of the node's log, if a node exits instead.
         """
         self._refuse_ports_in_use()
         try:
@@ -187,7 +201,7 @@ class LocalCluster:
         if not self.password_file.exists():
             files.write(self.password_file, f"{secrets.token_hex(16)}\n".encode(), files.PRIVATE)
         if self.ca_file.exists():
-            directory.renew(self.certs)  # it may have been kept for more than a year
+            directory.renew(self.certs)  # The directory may be more than a year old.
         directory.init(self.certs, dict.fromkeys(self.addresses, (HOST, "localhost")), [ADMIN])
 
     def _security_of(self, node: int) -> dict[str, str]:
@@ -200,14 +214,17 @@ class LocalCluster:
         }
 
     def _listeners_of(self, node: int) -> dict[str, str]:
-        """Those of the environment stay."""
+        """Return the variable that adds a Kafka listener to those in the environment."""
         if not self.kafka:
             return {}
         own = f"kafka={'kafka-tls' if self.secure else 'kafka'}@{self.kafka[node]}"
         return {LISTENERS: f"{own},{os.environ.get(LISTENERS, '')}".rstrip(",")}
 
     def _refuse_ports_in_use(self) -> None:
-        """Another cluster would answer there for nodes of this one that are about to fail."""
+        """Raise CommandFailed if one of the cluster's ports is in use.
+
+        Otherwise another cluster could answer the health checks for nodes that are about to fail.
+        """
         for address in (*self.addresses.values(), *self.operations.values(), *self.kafka.values()):
             if not _is_free(int(address.rpartition(":")[2])):
                 raise CommandFailed(
@@ -216,12 +233,12 @@ class LocalCluster:
                 )
 
     async def restart(self, node: int) -> None:
-        """Start a node that ended, and wait until it serves."""
+        """Start a node that has exited, and wait until it is ready."""
         self.spawn(node)
         await self.await_ready()
 
     def kill(self, node: int) -> None:
-        """SIGKILL."""
+        """Kill a node with SIGKILL, and wait for it to exit."""
         self.signal(node, signal.SIGKILL)
         _reap(self._processes[node])
 
@@ -230,7 +247,7 @@ class LocalCluster:
         self._processes[node].send_signal(number)
 
     async def stop(self) -> None:
-        """Have every node stop, at first gently."""
+        """Stop all nodes gracefully, and kill those that are still running after STOP_TIMEOUT_S."""
         for process in self._processes.values():
             if process.poll() is None:
                 process.terminate()
@@ -240,15 +257,15 @@ class LocalCluster:
         self.kill_all()
 
     def kill_all(self) -> None:
-        """End whatever still runs, at once."""
+        """Kill all running nodes immediately."""
         for process in self._processes.values():
             if process.poll() is None:
                 process.kill()
             _reap(process)
 
     async def await_ready(self) -> None:
-        """Wait until every started node serves. Raises CommandFailed when one ended or hangs."""
-        # gRPC is imported only after processes were started: it and fork do not go together.
+        """Wait until every started node is ready. Raises CommandFailed if one exits or hangs."""
+        # gRPC is imported only after the processes have started, because it is not fork-safe.
         from streamlog.adapters.network import NodeNetwork
         from streamlog.client.connections.grpc_transport import GrpcConnector
         from streamlog.client.connections.tls import TlsFiles
@@ -271,11 +288,11 @@ class LocalCluster:
                 await asyncio.sleep(HEALTH_PAUSE_S)
 
     def how_it_ended(self, node: int) -> str:
-        """What is known of a node that ended."""
+        """Return a message with the node's exit code and the last lines of its log."""
         return f"node {node} ended with code {self.exit_code(node)};{self._end_of_log(node)}"
 
     def spawn(self, node: int) -> None:
-        """Start a node that does not run."""
+        """Start the process of a node that is not running, without waiting for it."""
         voters = [n for n in self.addresses if n <= CONTROLLERS_MAX]
         with self.log_of(node).open("ab") as log:
             self._processes[node] = subprocess.Popen(
@@ -312,7 +329,7 @@ class LocalCluster:
 
 
 async def serves(network: Network | Connector, address: str, timeout_ms: float) -> bool:
-    """The node at the address answers the standard health check, and says that it serves."""
+    """Return whether the node at the address answers the gRPC health check with SERVING."""
     from grpc_health.v1 import health_pb2
 
     from replication.ports import CallFailed
@@ -332,7 +349,7 @@ async def serves(network: Network | Connector, address: str, timeout_ms: float) 
 
 
 def _reap(process: subprocess.Popen[bytes]) -> None:
-    """Wait for a process that ends, and close what leads to it."""
+    """Wait for a process to exit, and close the pipe to its standard input."""
     process.wait()
     if process.stdin is not None:
         process.stdin.close()

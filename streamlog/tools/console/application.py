@@ -1,4 +1,4 @@
-"""The way of every request: the guard, the login, the page, and what is shown when that fails."""
+"""Takes each request through the guard and the login to its page, and renders errors."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _STATIC_FILE: Final = re.compile(rf"{STATIC}/([a-z]+\.[a-z]+)")
 
 
 class Refused(Exception):
-    """By the console itself, with an HTTP status."""
+    """The console itself refuses the request, with this HTTP status."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -50,7 +50,7 @@ class Refused(Exception):
 
 
 FAILURES: Final = (Refused, TooBusy, ClientError, ValueError, TimeoutError)
-"""What a visitor is told; anything else is a defect."""
+"""The errors that are shown to the visitor. Any other exception is a bug."""
 TITLES: Final = {
     400: "That did not work",
     403: "Not allowed",
@@ -62,14 +62,19 @@ TITLES: Final = {
 
 
 class Console:
-    """Args:
-    bootstrap: "host:port,host:port" of some nodes, which need not run yet.
-    security: Whom to trust; a login in it is not used. A bad CA file raises ValueError.
-    port: Browsers send a host's cookies to all its ports, so each console has its own cookie.
-    host_names: Under which it is reached, besides localhost and IP addresses.
-    read_only: No form is taken but those to log in and out.
-    users_only: Nothing is shown without a login, even if the cluster would serve anybody.
-    public_url, trusted_proxies: See `Proxy`. A bad one raises ValueError.
+    """The web console. Its attribute `application` is the ASGI application to serve.
+
+    Args:
+        bootstrap: The addresses of some nodes, as "host:port,host:port". They need not be running
+            yet.
+        security: The CA to trust. A login in it is ignored. An invalid CA file raises ValueError.
+        port: The console's port, which becomes part of its cookie's name. Browsers send a host's
+            cookies to all its ports, so each console needs its own name.
+        host_names: The names under which the console is reached, besides localhost and IP
+            addresses.
+        read_only: Whether to refuse all forms except those that log in and out.
+        users_only: Whether to require a login even if the cluster serves anonymous clients.
+        public_url, trusted_proxies: See `Proxy`. An invalid value raises ValueError.
     """
 
     def __init__(
@@ -168,7 +173,7 @@ class Console:
             raise Refused(403, "this console is read-only; nothing was done")
         if (page := PAGES.get(visit.path)) is None:
             raise Refused(404, f"there is no page {visit.path}")
-        # Asked each time: who has lost their login must not see what surveys have kept.
+        # Check the login on every request, so that a revoked user cannot see cached surveys.
         visit.shown["identity"] = identity = await visit.admin.who_am_i()
         if self._users_only and not identity.principal.startswith(USER):
             if identity.authentication != "off":
@@ -200,7 +205,7 @@ class Console:
         return response
 
     def _cookie_name(self, prefix: str) -> str:
-        """Consoles behind one proxy may have the same port, but never the same prefix."""
+        """Return a name that includes the prefix, since consoles behind a proxy may share a port."""
         return f"streamlog-{self._port}{prefix.replace('/', '.')}"
 
     def _set_cookie(self, request: Request, response: Response, prefix: str, cookie: str) -> None:

@@ -1,4 +1,4 @@
-"""Time series as the paths of an SVG, which templates draw and stretch to any width."""
+"""Converts time series to SVG paths, which templates draw and stretch to any width."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from streamlog.model.text import size_text
 from streamlog.tools.console.rendering import compact, seconds_text
 
 STEP_MS: Final = 10_000
-"""Between the points that nodes keep."""
+"""The interval between the points that nodes record."""
 SPAN_MS_MIN: Final = 120_000
 WIDTH, HEIGHT = 1_000, 100
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How values are written; the top of an axis is a round number of one of the `units`."""
+    """Formats the values of a chart, and ends its axis at a round number of one of the `units`."""
 
     form: Callable[[float], str]
     units: tuple[int, ...] = (1,)
 
     def top_above(self, value: float) -> float:
-        """Its half is a round number, too."""
+        """Return the top of an axis that fits the value. Half of the top is a round number too."""
         unit = max((each for each in self.units if each <= value), default=1)
         count = max(value / unit, 2)
         power = 10.0 ** math.floor(math.log10(count))
@@ -37,24 +37,24 @@ BYTES: Final = Scale(size_text, (1, 1 << 10, 1 << 20, 1 << 30))
 SECONDS: Final = Scale(seconds_text, (1, 60, 3_600, 86_400))
 
 Points = dict[int, float]
-"""Values by Unix milliseconds, ascending."""
+"""Values by their time in Unix milliseconds, in ascending order of time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One series; it is broken where points are missing."""
+    """One series of a chart. The line has gaps where points are missing."""
 
     label: str
     stroke: str
     area: str
     now: float | None
     values: list[str]
-    """For each step of the chart, as people read it."""
+    """The formatted value at each step of the chart."""
 
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """From `start_ms` to `end_ms`, and from 0 to `top`."""
+    """A chart whose x axis runs from `start_ms` to `end_ms`, and whose y axis from 0 to `top`."""
 
     lines: list[Line]
     start_ms: int
@@ -66,7 +66,7 @@ class Chart:
 def combined(
     history: Iterable[Series], name: str, how: Callable[[list[float]], float] = sum
 ) -> Points:
-    """The series of this name of all nodes as one."""
+    """Merge all nodes' series of this name, using `how` to combine the values of each time."""
     by_time: dict[int, list[float]] = {}
     for series in history:
         if series.name == name:
@@ -76,12 +76,12 @@ def combined(
 
 
 def latest(points: Points) -> float | None:
-    """None: there is no point yet."""
+    """Return the newest value, or None if there are no points."""
     return next(reversed(points.values()), None)
 
 
 def chart(series: Mapping[str, Points], scale: Scale) -> Chart | None:
-    """Of series by their labels; None while there is no point."""
+    """Build a chart from series by their labels. Return None if there are no points."""
     times = [at_ms for points in series.values() for at_ms in points]
     if not times:
         return None

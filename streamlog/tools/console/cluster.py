@@ -1,4 +1,4 @@
-"""What several pages show of the whole cluster: what nodes store, how far groups are behind, traffic."""
+"""Collects the cluster-wide figures that several pages show: storage, consumer lag and traffic."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ DESCRIBED_AT_ONCE: Final = 4
 
 @dataclass(slots=True)
 class Stored:
-    """Of a node or a topic. `size_bytes` counts all replicas, `offsets` the leaders' only."""
+    """The totals of one node or topic. `size_bytes` counts all replicas, and `offsets` only
+    leaders.
+    """
 
     size_bytes: int = 0
     offsets: int = 0
@@ -30,7 +32,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """As told by the nodes that answer."""
+    """The storage totals per node and per topic, from the nodes that answered."""
 
     nodes: dict[int, Stored] = field(default_factory=lambda: defaultdict(Stored))
     topics: dict[str, Stored] = field(default_factory=lambda: defaultdict(Stored))
@@ -39,7 +41,7 @@ class Storage:
 
 @dataclass(frozen=True, slots=True)
 class Lag:
-    """Of a group; None: not known."""
+    """The lag of one consumer group. A figure is None if it is unknown."""
 
     group: str
     records: int | None
@@ -49,22 +51,22 @@ class Lag:
 
 
 def by_lag(lag: Lag | None) -> tuple[float, int]:
-    """Sorts the group first whose oldest unread record has waited longest."""
+    """Return a sort key that puts the group with the oldest unread record first."""
     return (0, 0) if lag is None else (-(lag.seconds or 0), -(lag.records or 0))
 
 
 async def storage_of(visit: Visit) -> Survey[Storage]:
-    """Needs the right to describe the cluster."""
+    """Return the survey of storage, which needs the permission to describe the cluster."""
     return await visit.survey("storage", lambda: _storage(visit.admin))
 
 
 async def lags_of(visit: Visit) -> Survey[dict[str, Lag]]:
-    """By group; one whose coordinator does not answer is left out."""
+    """Return the survey of lag by group name. It omits groups whose coordinator does not answer."""
     return await visit.survey("lags", lambda: _lags(visit.admin))
 
 
 def traffic_charts(history: Sequence[Series]) -> dict[str, Chart | None]:
-    """By title."""
+    """Return the charts of records and bytes per second, by title."""
     return {
         f"{unit.capitalize()} per second": chart(
             {way.capitalize(): combined(history, f"{unit}_{way}") for way in ("in", "out")}, scale

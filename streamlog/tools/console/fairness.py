@@ -1,8 +1,8 @@
-"""Keeps one user from using up what all users of the console share.
+"""Keeps one user from using up the resources that all users of the console share.
 
-Work that takes time (pages, reads of records, logins) runs in `Turns`: each caller may run a little at
-once, and waits behind its own work only. Things that are kept (sessions, surveys, cursors) have a
-limit, at which `first_to_go` picks an entry of the caller who holds the most.
+Work that takes time (pages, reads of records, logins) runs in `Turns`. Each caller may run a few
+tasks at once, and waits only behind its own work. Stored items (sessions, surveys, cursors) have a
+limit. At that limit, `first_to_go` picks an entry of the caller who holds the most.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ KeyT = TypeVar("KeyT")
 
 
 class Caller(NamedTuple):
-    """Who asks."""
+    """Identifies the sender of a request, so that limits can be applied to it."""
 
     account: str
     """The user who has logged in, or else the visitor's address."""
@@ -29,14 +29,14 @@ NOBODY: Final = Caller("")
 
 
 class Limit(NamedTuple):
-    """How many may run at once, and how many more may wait for them."""
+    """The number of tasks that may run at once, and the number that may wait in addition."""
 
     running: int
     waiting: int
 
 
 class TooBusy(Exception):
-    """The caller has as much work running and waiting as it may."""
+    """The caller has reached its limit of running and waiting work."""
 
 
 class Turns:

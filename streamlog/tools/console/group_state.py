@@ -23,7 +23,7 @@ class State(NamedTuple):
 
 
 def stall_now(group: GroupDescription) -> Stall:
-    """Judge the group by the console's clock."""
+    """Find what is stalled in the group, using the console's clock."""
     return stall_of(group, time.time_ns() // 1_000_000)
 
 

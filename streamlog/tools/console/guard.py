@@ -1,9 +1,9 @@
-"""What keeps other sites out: they can neither read pages nor send forms in a visitor's name.
+"""Prevents other sites from reading the console's pages or sending forms in a visitor's name.
 
-- DNS rebinding needs a name of the attacker's in `Host`, so unknown names are refused.
-- A form must come from the console's own origin, by the browser's word, and carry a token that is bound
-  to the visitor's cookie. SameSite alone would let other ports of the same host pass.
-- The content security policy lets no script run but the console's own file, and nobody frame a page.
+- DNS rebinding needs the attacker's host name in `Host`, so unknown names are refused.
+- The browser must report that a form comes from the console's own origin. The form must also carry
+  a token that is bound to the visitor's cookie. SameSite alone would admit other ports of the host.
+- The content security policy allows only the console's own script, and forbids framing a page.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ HEADERS: Final = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
-"""Of every page."""
+"""The security headers of every page."""
 
 
 class Guard:
@@ -42,7 +42,7 @@ class Guard:
         self._secret = secrets.token_bytes(32)
 
     def knows_host(self, headers: Headers) -> bool:
-        """Whether the request is for one of the console's own names."""
+        """Return whether the request is addressed to one of the console's own names."""
         host = headers.get("host", "").lower()
         name, colon, port = host.rpartition(":")
         name = name if colon and port.isdigit() else host
@@ -53,11 +53,11 @@ class Guard:
         return True
 
     def token_of(self, cookie: str) -> str:
-        """What the forms of the visitor with this cookie carry."""
+        """Return the CSRF token for the forms of the visitor with this cookie."""
         return hmac.new(self._secret, cookie.encode(), "sha256").hexdigest()
 
     def is_genuine(self, headers: Headers, cookie: str, token: str) -> bool:
-        """Whether a form comes from a page that this visitor was given."""
+        """Return whether a form comes from a page that the console served to this visitor."""
         if (site := headers.get("sec-fetch-site")) is not None:
             is_own = site == "same-origin"
         else:  # Browsers send that header only to HTTPS and loopback.

@@ -27,12 +27,13 @@ _LOOPBACK: Final = ("127.0.0.0/8", "::1")
 
 
 class Proxy:
-    """What the operator said about the proxy. Raises ValueError for an argument that is not allowed.
+    """The operator's settings for a reverse proxy. An invalid argument raises ValueError.
 
     Args:
         public_url: The address that visitors open, such as "https://ops.example.com/streamlog", or
             only its path. It is empty if there is no proxy, or if the proxy sends the prefix.
-        trusted: Addresses or networks of proxies whose X-Forwarded-For is believed, besides loopback.
+        trusted: Addresses or networks of proxies whose X-Forwarded-For is trusted, besides
+            loopback.
         own_paths: The paths that the console serves.
     """
 

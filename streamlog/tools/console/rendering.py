@@ -1,4 +1,4 @@
-"""The templates, and how they write numbers, times and addresses."""
+"""Sets up the templates, and the filters that format numbers, times and URLs."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def url(path: str, /, **fields: object) -> str:
-    """Names go into the query, where any text is safe; empty fields are left out."""
+    """Return the path with its non-empty fields as the query. Names go there, where any text is
+    safe.
+    """
     query = urlencode({name: value for name, value in fields.items() if value not in (None, "")})
     return f"{path}?{query}" if query else path
 
 
 def compact(number: float) -> str:
-    """0.4, 12, 1,234, 12.3k, 4.5M."""
+    """Format a number in few characters, such as 0.4, 12, 1,234, 12.3k or 4.5M."""
     for unit, letter, least in ((1e9, "G", 1e9), (1e6, "M", 1e6), (1e3, "k", 1e4)):
         if number >= least:
             return f"{number / unit:.1f}".removesuffix(".0") + letter
@@ -32,12 +34,12 @@ def compact(number: float) -> str:
 
 
 def seconds_text(seconds: float) -> str:
-    """As `duration_text`."""
+    """Format a duration that is given in seconds."""
     return duration_text(seconds * 1_000)
 
 
 def moment(unix_ms: int, timespec: str = "seconds") -> str:
-    """In UTC. Producers choose timestamps: one beyond the calendar stays a number."""
+    """Format a timestamp in UTC, or as a number if a producer chose one beyond the calendar."""
     try:
         at = EPOCH + timedelta(milliseconds=unix_ms)
     except OverflowError:

@@ -1,10 +1,11 @@
-"""A page of records from several partitions: the newest, or those from a place on, that pass a filter.
+"""Searches several partitions for one page of records that match a filter.
 
-Partitions are read in growing windows from one edge, until a page is full or the time is up. What is
-found is merged by timestamp, and what was not looked at or not shown remains for the next page.
+A search runs backwards from the newest records, or forwards from a position. It reads the
+partitions in growing windows until the page is full or the time is up, and merges the matches by
+timestamp. Offsets that were not read or not shown remain for the next page.
 
-Invariant: over all its pages a search shows each record that passes once, and those of a partition in
-order, whatever their timestamps are.
+Invariant: across all its pages, a search shows each matching record once. It shows the records of
+a partition in order, whatever their timestamps are.
 """
 
 from __future__ import annotations
@@ -24,25 +25,31 @@ from streamlog.tools.console.values import preview
 
 PAGE_RECORDS: Final = 50
 SEARCH_S: Final = 2.0
-"""No further window is begun after this."""
+"""A search starts no further window after this time."""
 WINDOW_OFFSETS_MAX: Final = 200_000
-"""Of all partitions together, unless they are so many that each would have less than a page."""
+"""The most offsets in the windows of all partitions together.
+
+Each partition still gets at least one page, however many partitions there are.
+"""
 GROWTH: Final = 4
 
 Remaining = dict[TopicPartition, range]
-"""The offsets that are yet to be looked at."""
+"""The offsets that are still to be searched."""
 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """Parts that key and value must contain; `header` is NAME or NAME=PART. Empty ones pass all."""
+    """The substrings that a record's key, value and header must contain.
+
+    `header` is NAME or NAME=SUBSTRING. An empty field matches every record.
+    """
 
     key: bytes = b""
     value: bytes = b""
     header: str = ""
 
     def passes(self, record: ConsumerRecord) -> bool:
-        """Upper and lower case differ."""
+        """Return whether the record matches. The comparison is case-sensitive."""
         if self.key not in (record.key or b"") or self.value not in (record.value or b""):
             return False
         if not self.header:
@@ -52,7 +59,7 @@ class Filter:
 
 
 class Row(NamedTuple):
-    """What a list shows of a record; its size does not depend on the record's."""
+    """The preview of a record in a list. Its size is bounded, however large the record is."""
 
     partition: int
     offset: int
@@ -63,26 +70,26 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """One page."""
+    """One page of search results."""
 
     rows: list[Row]
     searched: int
-    """Offsets that are done with."""
+    """The number of offsets that this page has covered."""
     remaining: Remaining
 
 
 def offsets_in(remaining: Remaining) -> int:
-    """How many there are."""
+    """Return the total number of offsets in the ranges."""
     return sum(map(len, remaining.values()))
 
 
 def consumer_of(client: Client) -> Consumer:
-    """One that is sent little ahead: only a few records are wanted."""
+    """Return a consumer that prefetches little, because a page needs only a few records."""
     return client.consumer(below_start="earliest", prefetch_bytes=1 << 20, response_bytes=1 << 17)
 
 
 async def record_at(client: Client, pair: TopicPartition, offsets: range) -> ConsumerRecord | None:
-    """The first one of these offsets. Raises ClientError."""
+    """Return the first record within the offsets, or None. Raises ClientError."""
     async with consumer_of(client) as consumer:
         scan = Scan(consumer, [OffsetRange(pair, offsets.start, offsets.stop)])
         async with aclosing(scan.records()) as batches:
@@ -92,7 +99,9 @@ async def record_at(client: Client, pair: TopicPartition, offsets: range) -> Con
 
 
 async def search(client: Client, remaining: Remaining, wanted: Filter, *, newest: bool) -> Found:
-    """The next page, from the end backwards if the `newest` are to come first. Raises ClientError."""
+    """Return the next page, searching backwards from the end if `newest` is set. Raises
+    ClientError.
+    """
     step = -1 if newest else 1
     unread = {pair: offsets[::step] for pair, offsets in remaining.items()}
     hits: dict[TopicPartition, list[Row]] = {pair: [] for pair in unread}
@@ -120,9 +129,9 @@ async def search(client: Client, remaining: Remaining, wanted: Filter, *, newest
 async def _read(
     consumer: Consumer, windows: Remaining, wanted: Filter, *, newest: bool
 ) -> dict[TopicPartition, list[Row]]:
-    """Of each window up to a page of records that pass, beginning at the edge."""
+    """Return up to a page of matches from each window, starting at its end if `newest` is set."""
     found = {pair: deque[Row](maxlen=PAGE_RECORDS) for pair in windows}
-    consumer.assign([])  # forgets what the last scan has paused
+    consumer.assign([])  # This clears the partitions that the last scan paused.
     scan = Scan(consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()])
     async for topic, partition, records in scan.records():
         rows = found[TopicPartition(topic, partition)]
@@ -131,5 +140,5 @@ async def _read(
         rows += (
             Row(partition, r.offset, r.timestamp_ms, preview(r.key), preview(r.value)) for r in kept
         )
-        await asyncio.sleep(0)  # Other visitors' pages come in between.
+        await asyncio.sleep(0)  # Let other visitors' requests run.
     return {pair: list(reversed(rows) if newest else rows) for pair, rows in found.items()}

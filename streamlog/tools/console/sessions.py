@@ -1,7 +1,7 @@
-"""Who visits: a client for each login, and one without credentials for everybody else.
+"""Keeps one client per login, and one client without credentials for all anonymous visitors.
 
-Sessions are in memory only. The browser has a random cookie; the password stays in the session's client,
-which needs it to log in at each node.
+Sessions exist only in memory. The browser holds a random cookie. The password stays in the
+session's client, which needs it to log in at each node.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from streamlog.tools.console.surveys import Surveys
 T = TypeVar("T")
 
 POLICY: Final = CallPolicy(request_timeout_ms=4_000, total_timeout_ms=4_000)
-"""Somebody waits at the browser."""
+"""The timeouts are short, because a person is waiting for the page."""
 SESSIONS_MAX: Final = 200
 """One more login ends the oldest session of the user who has the most."""
 USER_SESSIONS_MAX: Final = 10
@@ -30,7 +30,7 @@ KEPT_MAX: Final = 64
 
 
 def new_cookie() -> str:
-    """Nobody can guess it."""
+    """Return a random value that cannot be guessed."""
     return secrets.token_urlsafe(32)
 
 
@@ -63,7 +63,7 @@ class Kept(Generic[T]):
 
 
 class Session:
-    """The client of one user, and what was found with it."""
+    """The client of one user, and the surveys, cursors and notices that belong to that user."""
 
     def __init__(self, bootstrap: str, security: Security) -> None:
         self.client = Client(bootstrap, client_id="console", policy=POLICY, security=security)
@@ -76,14 +76,18 @@ class Session:
         self.ends_at_s = time.monotonic() + LIFETIME_S
 
     async def close(self) -> None:
-        """End its calls and connections."""
+        """Cancel the session's calls, and close its connections."""
         await self.surveys.close()
         await self.client.close()
 
 
 class Sessions:
-    """Of `security` only whom to trust is taken: a login or a client certificate there would be every
-    visitor's. Raises ValueError for a bad `ca_file`."""
+    """The sessions of all visitors, by cookie.
+
+    Only the CA and the TLS switch of `security` are used, because a login or a client certificate
+    would
+    apply to every visitor. An invalid `ca_file` raises ValueError.
+    """
 
     def __init__(self, bootstrap: str, security: Security) -> None:
         self._bootstrap = bootstrap
@@ -92,7 +96,7 @@ class Sessions:
         self.anonymous = Session(bootstrap, self._trust)
 
     async def of(self, cookie: str) -> Session:
-        """The anonymous one, unless the cookie is of a login that lasts."""
+        """Return the cookie's session, or the anonymous one if the cookie is unknown or expired."""
         while self._by_cookie:
             oldest, session = next(iter(self._by_cookie.items()))
             if session.ends_at_s > time.monotonic():
@@ -129,12 +133,12 @@ class Sessions:
         return cookie
 
     async def log_out(self, cookie: str) -> None:
-        """The cookie is worth nothing afterwards."""
+        """End the cookie's session, if it has one."""
         if (session := self._by_cookie.pop(cookie, None)) is not None:
             await session.close()
 
     async def close(self) -> None:
-        """End all."""
+        """End all sessions."""
         for cookie in list(self._by_cookie):
             await self.log_out(cookie)
         await self.anonymous.close()

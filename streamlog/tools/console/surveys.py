@@ -1,8 +1,10 @@
-"""Questions whose cost grows with the cluster. They run beside the pages, which show the last answer.
+"""Runs surveys, which are queries whose cost grows with the cluster.
 
-A survey is asked again only when somebody looks, and rests ten times the processor time that it took: an
-open tab can not keep the nodes busy, and waiting for a dead node is no reason to rest.
-Each session has its own, since each user may see other things.
+A survey runs in the background, and pages show its latest result. It runs again only when a page
+needs it, and only after a pause of ten times the CPU time that it took. An open tab therefore
+cannot keep the nodes busy, and time spent waiting for a dead node does not lengthen the pause.
+
+Each session has its own surveys, because users have different permissions.
 """
 
 from __future__ import annotations
@@ -24,11 +26,11 @@ TIMEOUT_S: Final = 30
 REST_FACTOR: Final = 10
 REST_S_MIN, REST_S_MAX = 1.0, 30.0
 SHOWN_S_MAX: Final = 120
-"""An older answer is not shown while the next one is awaited."""
+"""A result that is older than this is not shown while the next one is pending."""
 
 
 class Survey(Generic[T]):
-    """The last answer to one question: a `value`, an `error`, or neither yet."""
+    """The latest result of one query, which is a `value`, an `error`, or neither yet."""
 
     def __init__(self, owner: Caller = NOBODY) -> None:
         self.owner = owner
@@ -42,16 +44,18 @@ class Survey(Generic[T]):
 
     @property
     def _is_running(self) -> bool:
-        """A newer answer is on its way."""
         return self.task is not None and not self.task.done()
 
     @property
     def is_pending(self) -> bool:
-        """Who looks again soon will see something else."""
+        """Whether a new result is expected soon."""
         return self._is_running or self._answered_s == -inf
 
     async def look(self, ask: Callable[[], Awaitable[T]], wait_s: float) -> None:
-        """Ask again if it is time, and wait so long for the answer, unless the last one took longer."""
+        """Run the query again if its pause is over, and wait up to `wait_s` for the result.
+
+        Do not wait if the previous run took longer than `wait_s`.
+        """
         age_s = time.monotonic() - self._answered_s
         if age_s > SHOWN_S_MAX:
             self.value = self.error = None
@@ -60,10 +64,10 @@ class Survey(Generic[T]):
         if self.task is not None and self._is_running and self._took_s < wait_s:
             await asyncio.wait([self.task], timeout=wait_s)
         if self.task is not None and self.task.done() and not self.task.cancelled():
-            self.task.result()  # A defect is not hidden.
+            self.task.result()  # Raise any unexpected exception of the task.
 
     def end_rest(self) -> None:
-        """Let the next look ask again."""
+        """End the pause, so that the next `look` runs the query again."""
         self._rest_s = 0
 
     async def _run(self, ask: Callable[[], Awaitable[T]]) -> None:
@@ -82,7 +86,7 @@ class Survey(Generic[T]):
 
 
 class Surveys:
-    """Those of one session, by a key that says all that the question depends on."""
+    """The surveys of one session. A survey's key must include everything that its query depends on."""
 
     def __init__(self) -> None:
         self._by_key: dict[Hashable, Survey[Any]] = {}
@@ -106,7 +110,7 @@ class Surveys:
                 survey.end_rest()
 
     async def close(self) -> None:
-        """End all that run."""
+        """Cancel all running surveys."""
         for key in list(self._by_key):
             self._drop(key)
         await asyncio.gather(*self._cancelled, return_exceptions=True)

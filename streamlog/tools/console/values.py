@@ -1,4 +1,4 @@
-"""The bytes of records for people: as JSON, text or hex. All results are plain text, never markup."""
+"""Formats the bytes of records as JSON, text or hex. All results are plain text, never markup."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _exact: Final = partial(printable, kept="\n\t", exact=True)
 
 
 def preview(data: bytes | None) -> str | None:
-    """The beginning, in one line: as text, or as hex if it is none."""
+    """Return the start of the data on one line, as text or, if it is binary, as hex."""
     if data is None:
         return None
     begin = data[:PREVIEW_BYTES]
@@ -33,17 +33,17 @@ def preview(data: bytes | None) -> str | None:
 
 
 def is_text(data: bytes) -> bool:
-    """Whether `as_text` suits it better than `as_hex`."""
+    """Return whether the data is better shown as text than as hex."""
     return _decoded(data[:SHOWN_BYTES_MAX]) is not None
 
 
 def as_text(data: bytes) -> str:
-    """Up to SHOWN_BYTES_MAX, with escapes for what is no UTF-8 or can not be seen."""
+    """Decode up to SHOWN_BYTES_MAX bytes, and escape invalid UTF-8 and invisible characters."""
     return _exact(data[:SHOWN_BYTES_MAX].decode(errors="backslashreplace"))
 
 
 def as_hex(data: bytes) -> str:
-    """Up to HEX_BYTES_MAX, sixteen a line."""
+    """Return a hex dump of up to HEX_BYTES_MAX bytes, with sixteen bytes per line."""
     lines = []
     for start in range(0, min(len(data), HEX_BYTES_MAX), 16):
         part = data[start : start + 16]
@@ -53,9 +53,11 @@ def as_hex(data: bytes) -> str:
 
 
 def as_json(data: bytes) -> list[tuple[str, str]] | None:
-    """Indented, as pairs of kind and text; None: it is no JSON, or longer than SHOWN_BYTES_MAX.
+    """Return the data as indented JSON, in pairs of token kind and text.
 
-    Only the spaces change: long numbers, escapes and repeated names stay as they were written.
+    Return None if the data is not JSON, or is longer than SHOWN_BYTES_MAX. Only whitespace changes,
+    so
+    long numbers, escapes and repeated names stay as they were written.
     """
     if len(data) > SHOWN_BYTES_MAX:
         return None
@@ -84,7 +86,7 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
 
 
 def _decoded(begin: bytes) -> str | None:
-    """None: it is binary. A character may be cut at the end."""
+    """Return the text, or None if the data is binary. The last character may be incomplete."""
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(begin)
     except UnicodeDecodeError:

@@ -1,4 +1,4 @@
-"""One request as a page sees it: its fields, its user's client, and the ways to answer."""
+"""Gives a page its request's fields, its user's client, and the methods that build a response."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ T = TypeVar("T")
 
 PAGE_ROWS: Final = 50
 OPEN_S: Final = 0.04
-"""So long a page waits for its surveys; it is shown without those that take longer."""
+"""How long a page waits for its surveys. It is shown without those that take longer."""
 REFRESH_S: Final = 1.0
-"""The same for a page that is on the screen already, and asks with `wait=1`."""
+"""How long a page waits when the browser refreshes it in the background, with `wait=1`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,13 +38,13 @@ class Paged(Generic[T]):
 
 
 class Fields(dict[str, str]):
-    """Of a query or a form; one that is missing is empty."""
+    """The fields of a query or a form. A missing field reads as an empty string."""
 
     def __missing__(self, name: str) -> str:
         return ""
 
     def number(self, name: str, low: int = 0, high: int = OFFSET_MAX) -> int | None:
-        """None: it is empty. Raises ValueError."""
+        """Parse a field as a whole number, or return None if it is empty. Raises ValueError."""
         text = self[name].strip()
         if not text:
             return None
@@ -54,14 +54,18 @@ class Fields(dict[str, str]):
         raise ValueError(f"{name} is {text!r}, but must be a whole number, {allowed}")
 
     def place(self, name: str) -> Place:
-        """Times without a zone are UTC, as all that the console shows. Raises ValueError."""
+        """Parse a field as a position in a log. A time without a zone is UTC. Raises ValueError."""
         now_ms = time.time_ns() // 1_000_000
         return read_place(name, self[name].strip(), now_ms, lambda at: at.replace(tzinfo=UTC))
 
 
 @dataclass
 class Visit:
-    """`path` is the page's own path, without the `prefix`. `shown` is what every template gets."""
+    """One request, as the handler of a page receives it.
+
+    `path` is the page's own path, without the `prefix`. `shown` holds values that every template
+    gets.
+    """
 
     path: str
     query: Fields
@@ -78,7 +82,7 @@ class Visit:
         self.client, self.admin = self.session.client, self.session.admin
 
     async def survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
-        """The answer that there is by the time the page is due."""
+        """Start a survey if necessary, and return it once it is done or the page is due."""
         survey: Survey[T] = self.session.surveys.of(key, self.caller)
         self._surveys.append(survey)
         patience_s = REFRESH_S if self.query["wait"] else OPEN_S
@@ -100,13 +104,13 @@ class Visit:
         return await self.survey((self.caller.account, key), in_turn)
 
     def paged(self, rows: Sequence[T]) -> Paged[T]:
-        """Those that the field `page` asks for. Raises ValueError."""
+        """Return the rows that the query field `page` selects. Raises ValueError."""
         pages = max(1, -(-len(rows) // PAGE_ROWS))
         number = min(self.query.number("page", 1) or 1, pages)
         return Paged(rows[(number - 1) * PAGE_ROWS : number * PAGE_ROWS], number, pages, len(rows))
 
     def matching(self, rows: Sequence[T], text_of: Callable[[T], str]) -> list[T]:
-        """Those that contain the field `q`, in upper or lower case."""
+        """Return the rows whose text contains the query field `q`, ignoring case."""
         part = self.query["q"].strip().casefold()
         return [row for row in rows if part in text_of(row).casefold()]
 
@@ -115,11 +119,11 @@ class Visit:
         return url(self.prefix + path, **fields)
 
     def here(self, **changed: object) -> str:
-        """The address of this page, with some fields changed."""
+        """Return the address of this page, with some query fields changed."""
         return self.url(self.path, **{**self.query, "wait": None, "done": None, **changed})
 
     def page(self, template: str, **values: object) -> Response:
-        """Rendered."""
+        """Render a template as the response."""
         is_pending = any(survey.is_pending for survey in self._surveys)
         context = {"query": self.query, "form": self.form, "here": self.here, "path": self.path}
         html = TEMPLATES.get_template(template).render(
@@ -128,7 +132,7 @@ class Visit:
         return HTMLResponse(html)
 
     def done(self, notice: str, path: str, /, **fields: object) -> Response:
-        """After a change: on to a page, which says what was done."""
+        """Redirect to a page after a change. That page shows the notice."""
         name = self.session.notices.put(notice, self.caller)
         return RedirectResponse(self.url(path, **fields, done=name), 303)
 
@@ -138,8 +142,12 @@ Handler = Callable[[Visit], Awaitable[Response]]
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """`show` answers a GET and changes nothing. A POST names one of the `actions` in its field
-    `action`; when that fails, the page is shown with the error and with what was typed."""
+    """The handlers of one path.
+
+    `show` answers a GET and changes nothing. A POST names one of the `actions` in its field
+    `action`.
+    If the action fails, the page is shown again with the error and with the visitor's input.
+    """
 
     show: Handler
     actions: Mapping[str, Handler] = field(default_factory=dict)

@@ -1,8 +1,8 @@
-"""What is wrong with a cluster, why it matters, and what mends it (docs/operators/doctor.md).
+"""Finds what is wrong with a cluster, why it matters, and how to fix it (docs/operators/doctor.md).
 
-`survey` asks the cluster and returns `Facts`; `checks` judges them, without I/O. `streamlog doctor`,
-`streamlog cluster status` and the console all show these findings. Importing the package does not
-load the client, so that a command's help stays quick.
+`survey` queries the cluster and returns `Facts`. `checks` evaluates the facts without I/O.
+`streamlog doctor`, `streamlog cluster status` and the console all show the resulting findings.
+Importing this package does not load the client, so a command prints its help quickly.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ __all__ = ["Finding", "Severity", "diagnose"]
 
 
 async def diagnose(client: Client) -> list[Finding]:
-    """The findings of the client's cluster, worst first; it changes nothing.
+    """Inspect the client's cluster and return the findings, worst first.
 
-    It takes `survey.TOTAL_TIMEOUT_MS` at most. A dead cluster, a refused login and missing rights are
-    findings, not errors.
+    The call changes nothing in the cluster, and takes at most 20 seconds. An unreachable cluster,
+    a refused login and missing permissions are returned as findings instead of being raised.
     """
     from streamlog.tools.doctor.checks import judge
     from streamlog.tools.doctor.survey import Survey

@@ -1,4 +1,4 @@
-"""What a cluster told of itself, and what it did not."""
+"""Holds what a cluster reported about itself, and which requests it did not answer."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
 CLUSTER: Final = "the cluster"
 TOPICS: Final = "topics"
 DEAD_LETTERS: Final = "the dead letters of"
-"""Subjects of questions."""
+"""Subjects of requests, as `Gap.subject` names them."""
 DEAD_LETTERS_MAX: Final = 100
-"""Counted of one queue."""
+"""The doctor counts at most this many dead letters per queue."""
 
 
 class Cause(StrEnum):
-    """Why a question has no answer."""
+    """The reason why a request got no answer."""
 
     LOGIN = "login"
     RIGHTS = "rights"
@@ -43,7 +43,7 @@ class Cause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """A question without an answer."""
+    """A request that failed, so that part of the cluster was not checked."""
 
     subject: str
     cause: Cause
@@ -52,46 +52,52 @@ class Gap:
 
 @dataclass(frozen=True)
 class Facts:
-    """Of one look at a cluster. What was not asked for, or not told, is empty."""
+    """The results of one survey of a cluster.
+
+    A field is empty if the survey did not request it, or got no answer.
+    """
 
     now_ms: int
-    """Unix milliseconds, by the client's clock."""
+    """The time of the survey in Unix milliseconds, by the client's clock."""
     cluster: ClusterDescription | None = None
     health: Mapping[int, NodeDamage | None] = field(default_factory=dict)
-    """By live node; None: it did not answer."""
+    """The health report of each live node by node id, or None if the node did not answer."""
     stored: Mapping[int, NodeReplicas] = field(default_factory=dict)
-    """By node that answered."""
+    """The replicas and free disk space of each node that answered, by node id."""
     topics: Sequence[TopicListing] = ()
     described: Mapping[str, TopicDescription] = field(default_factory=dict)
-    """The topics in which a group is behind."""
+    """The descriptions of the topics in which a consumer group is behind."""
     groups: Sequence[GroupDescription] = ()
     queues: Sequence[QueueDescription] = ()
     dead_letters: Mapping[str, int] = field(default_factory=dict)
-    """By queue: those that were neither redriven nor purged, up to DEAD_LETTERS_MAX."""
+    """Each queue's number of dead letters that were neither redriven nor purged.
+
+    Counting stops at DEAD_LETTERS_MAX.
+    """
     principal: str = ""
-    """Who asked."""
+    """The user who ran the survey. It is empty without a login."""
     gaps: Sequence[Gap] = ()
     sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
     held_subscriptions: Mapping[str, Sequence[HeldSubscription]] = field(default_factory=dict)
-    """By the name of their SNS topic in the cluster."""
+    """The held subscriptions, by the name that their SNS topic has in the cluster."""
 
     @property
     def nodes(self) -> Sequence[NodeDescription]:
-        """All that are registered."""
+        """All registered nodes, including those that are down."""
         return self.cluster.nodes if self.cluster else ()
 
     @property
     def answers(self) -> list[NodeDamage]:
-        """Of the nodes that told how they are."""
+        """The health reports of the nodes that answered."""
         return [each for each in self.health.values() if each is not None]
 
     @cached_property
     def replicas(self) -> list[ReplicaDescription]:
-        """On all nodes that answered."""
+        """The replicas on all nodes that answered."""
         return [replica for node in self.stored.values() for replica in node.replicas]
 
     @cached_property
     def partitions(self) -> Replicas:
-        """The same, by topic and partition."""
+        """The same replicas, grouped by topic and partition."""
         return by_partition(self.replicas)

@@ -1,4 +1,4 @@
-"""What the doctor says, and the words that its checks share."""
+"""Defines the doctor's findings, and the helpers that checks use to phrase them."""
 
 from __future__ import annotations
 
@@ -9,38 +9,44 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 NAMED_MAX: Final = 5
-"""Partitions, topics or nodes that a sentence names."""
+"""The most partitions, topics or nodes that one sentence lists by name."""
 
 
 class Severity(StrEnum):
-    """How soon somebody has to act; worst first."""
+    """How urgent a finding is. The members are listed worst first."""
 
     CRITICAL = "critical"
-    """Clients fail now."""
+    """Clients are failing now."""
     WARNING = "warning"
-    """An application is behind, or one more failure would hurt."""
+    """An application is behind, or one more failure would do harm."""
     NOTICE = "notice"
-    """It may be meant."""
+    """The condition may be intended."""
 
     def is_at_least(self, other: Severity) -> bool:
-        """As bad as the other one, or worse."""
+        """Return whether this severity is as bad as `other`, or worse."""
         order = list(Severity)
         return order.index(self) <= order.index(other)
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that is wrong. Its texts may quote clients: escape them where they are shown."""
+    """One problem of a cluster, with its impact and its remedy.
+
+    The texts may quote what clients have sent, so escape them before you display them.
+    """
 
     severity: Severity
     check: str
-    """Stable id, as "disk_full"."""
+    """The stable name of the check that found the problem, such as "disk_full"."""
     problem: str
     impact: str
-    """Why it matters."""
+    """Why the problem matters."""
     remedy: str
     command: str
-    """Quoted for a shell; empty: there is none. One that loses data asks first, or only previews."""
+    """A shell command that fixes or investigates the problem, or an empty string.
+
+    A command that loses data asks for confirmation first, or only shows a preview.
+    """
 
 
 class Symptom(NamedTuple):
@@ -52,7 +58,10 @@ class Symptom(NamedTuple):
 
 
 def command(words: str, *operands: object, **options: object) -> str:
-    """`streamlog WORDS OPERANDS --OPTION VALUE`, also for names that begin with a hyphen."""
+    """Return the shell command `streamlog WORDS OPERANDS --OPTION VALUE`.
+
+    If an operand begins with a hyphen, the operands come last, after `--`.
+    """
     names = list(map(str, operands))
     flags = [
         each
@@ -65,12 +74,12 @@ def command(words: str, *operands: object, **options: object) -> str:
 
 
 def first_of(names: Iterable[object]) -> str:
-    """Some of them, so that a sentence stays short."""
+    """Join the first NAMED_MAX names with commas, and add "..." if there are more."""
     texts = list(map(str, names))
     return ", ".join([*texts[:NAMED_MAX], *(["..."] if len(texts) > NAMED_MAX else [])])
 
 
 def nodes_named(node_ids: Iterable[int]) -> str:
-    """Node 1, or nodes 1, 2."""
+    """Return a phrase such as "node 1" or "nodes 1, 2"."""
     ids = list(node_ids)
     return f"{'nodes' if ids[1:] else 'node'} {first_of(ids)}"

@@ -1,4 +1,4 @@
-"""How far a cluster is with TLS and logins, by the steps of docs/operators/securing-a-cluster.md."""
+"""Determines how far a cluster is secured, by the steps of docs/operators/securing-a-cluster.md."""
 
 from __future__ import annotations
 
@@ -35,37 +35,43 @@ _STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
         "once all clients use TLS, restart {} with bind.protocol = grpc-tls",
     ),
 )
-"""In order: which nodes have a step before them, and the step."""
+"""The steps in order. Each has a test for whether a node still needs it, and its instruction."""
 
 
 @dataclass(frozen=True, slots=True)
 class Protection:
-    """Of a cluster."""
+    """The state of TLS and authentication across the nodes of a cluster."""
 
     version: int
     nodes: Mapping[int, NodeSecurity | None]
-    """All of them; None: it is down, silent, or of a release that does not tell."""
+    """The security settings of every node, by node id.
+
+    The value is None if the node is down, does not answer, or is too old to report them.
+    """
 
     @classmethod
     def of(cls, facts: Facts) -> Protection:
-        """As the nodes told it."""
+        """Collect the security settings that the nodes reported."""
         told = {each.node_id: each.security for each in facts.answers}
         version = facts.cluster.cluster_version if facts.cluster else 0
         return cls(version, {node.node_id: told.get(node.node_id) for node in facts.nodes})
 
     @property
     def is_open(self) -> bool | None:
-        """Some node lets strangers in; None: one that did not tell may."""
+        """Whether any node admits unauthenticated clients or peers.
+
+        It is None if no reporting node does, but some node did not report.
+        """
         if self._where(lambda node: {node.peer_tls, node.authentication} != {"required"}):
             return True
         return None if self._silent else False
 
     @property
     def next_step(self) -> str | None:
-        """Towards a closed cluster; None: the nodes that told have none left."""
+        """The next step to secure the cluster, or None if the reporting nodes need none."""
         for is_before, step in _STEPS:
             if behind := self._where(is_before):
-                if self._silent:  # it may be a step behind, and would be cut off
+                if self._silent:  # A silent node may be a step behind, and would be cut off.
                     return f"start {nodes_named(self._silent)} on the current release"
                 if self.version < cluster_version.ACCESS:
                     return "streamlog cluster raise-version"

@@ -1,4 +1,4 @@
-"""How well partitions are replicated, by what the nodes tell of their replicas."""
+"""Determines how well partitions are replicated, from the nodes' reports on their replicas."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ if TYPE_CHECKING:
     from streamlog.client import ReplicaDescription, TopicListing
 
 LAG_MAX: Final = 20_000
-"""Offsets that a replica may lack to be in sync, as the nodes' own readiness has it."""
+"""A replica is in sync if it lacks at most this many offsets, as in a node's readiness check."""
 
 Replicas = Mapping[tuple[str, int], Sequence["ReplicaDescription"]]
 
 
 def by_partition(replicas: Iterable[ReplicaDescription]) -> Replicas:
-    """Replicas by topic and partition."""
+    """Group replicas by topic and partition."""
     found: dict[tuple[str, int], list[ReplicaDescription]] = {}
     for replica in replicas:
         found.setdefault((replica.topic, replica.partition), []).append(replica)
@@ -23,7 +23,7 @@ def by_partition(replicas: Iterable[ReplicaDescription]) -> Replicas:
 
 
 def in_sync(replicas: Iterable[ReplicaDescription]) -> list[int]:
-    """Nodes whose replica of the partition has what is committed, but for the newest."""
+    """Return the ids of the nodes whose replica of one partition is in sync."""
     known = list(replicas)
     committed = max((replica.committed_end_offset for replica in known), default=0)
     return [
@@ -36,7 +36,10 @@ def in_sync(replicas: Iterable[ReplicaDescription]) -> list[int]:
 
 
 def under_replicated(topics: Iterable[TopicListing], stored: Replicas) -> list[tuple[str, int]]:
-    """Partitions with fewer replicas in sync than they shall have, or that no node tells of."""
+    """Return the partitions that have fewer replicas in sync than their replication factor.
+
+    This includes partitions on which no node has reported.
+    """
     return [
         (topic.name, number)
         for topic in topics

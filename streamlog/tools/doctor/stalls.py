@@ -34,9 +34,9 @@ class Holding:
     member_id: str
     records: HeldRecords
     is_next: bool
-    """They begin with the first record that the group has not committed."""
+    """Whether the records begin with the first one that the group has not committed."""
     is_cause: bool
-    """The group is stuck, and these records are the reason."""
+    """Whether the group is stuck because of these records."""
 
     @property
     def is_one_record(self) -> bool:
@@ -72,18 +72,21 @@ class Holding:
 
 @dataclass(frozen=True, slots=True)
 class Stall:
-    """What stands still in a group. All fields are empty for a group that keeps up."""
+    """The partitions and members of a consumer group that make no progress.
+
+    All fields are empty for a group that keeps up.
+    """
 
     partitions: tuple[GroupPartitionLag, ...]
     """The stuck partitions, the one with the oldest unread record first."""
     member_ids: frozenset[str]
     """The members that are stuck."""
     holdings: tuple[Holding, ...]
-    """What members hold, the causes first, then the longest held."""
+    """The records that members hold. The causes come first, then those held longest."""
 
     @property
     def is_stuck(self) -> bool:
-        """Whether somebody has to act."""
+        """Whether any member is stuck, so that an operator has to act."""
         return bool(self.member_ids)
 
     @property
@@ -93,7 +96,10 @@ class Stall:
 
 
 def stall_of(group: GroupDescription, now_ms: int) -> Stall:
-    """Judge a group that was described with its lag. `now_ms` is the Unix time in milliseconds."""
+    """Find what is stalled in a consumer group, whose description must include its lag.
+
+    `now_ms` is the Unix time in milliseconds.
+    """
     idle = {each.member_id for each in group.findings if each.kind == NO_PROGRESS}
     stuck = {(e.topic, e.partition): e for e in _stuck_partitions(group, idle, now_ms)}
     lags = {(each.topic, each.partition): each for each in group.partitions}
@@ -127,7 +133,7 @@ def stall_of(group: GroupDescription, now_ms: int) -> Stall:
 def _stuck_partitions(
     group: GroupDescription, idle: set[str], now_ms: int
 ) -> list[GroupPartitionLag]:
-    """Return those whose owner hangs, or starts and fails again and again."""
+    """Return the partitions whose owner hangs, or keeps restarting and failing."""
     joined = {each.member_id: each.joined_at_ms for each in group.members}
     joins = [each.at_ms for each in group.rebalances if each.cause == "member_joined"]
     stuck = []

@@ -1,7 +1,7 @@
 """Finds the SNS subscriptions that have stopped delivering.
 
-The SQS gateway stores subscriptions in labels, as `streamlog.gateways.sqs.subscription_labels` describes. The
-doctor may not import the gateway, so it reads the few labels that it needs by itself.
+The SQS gateway stores subscriptions in labels (see `streamlog.gateways.sqs.subscription_labels`).
+The doctor reads the few labels that it needs by itself, without importing the gateway.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Asks a cluster for `Facts`, within a time limit; a question that fails is a `Gap`.
+"""Collects `Facts` from a cluster within a time limit, and records each failed request as a `Gap`.
 
-Invariant: no question changes the cluster.
+Invariant: no request changes the cluster.
 """
 
 from __future__ import annotations
@@ -42,15 +42,15 @@ from streamlog.tools.doctor.subscriptions import SNS_PREFIX, held_subscriptions
 QUESTION_TIMEOUT_MS: Final = 5_000
 TOTAL_TIMEOUT_MS: Final = 20_000
 QUESTIONS_AT_ONCE: Final = 16
-"""Of one kind."""
+"""The most concurrent requests of one kind."""
 _POLICY: Final = CallPolicy(request_timeout_ms=3_000, total_timeout_ms=3_000)
-"""The client gives up before a question does, and so says why."""
+"""The client times out before `Survey.ask` does, so the gap gets the client's specific error."""
 
 AnswerT = TypeVar("AnswerT")
 
 
 class Survey:
-    """One look at a cluster, which begins when this is made."""
+    """One inspection of a cluster. Its time limit starts when it is constructed."""
 
     def __init__(self, admin: Admin, now_ms: int) -> None:
         self.admin = admin
@@ -62,12 +62,15 @@ class Survey:
     @classmethod
     @asynccontextmanager
     async def of(cls, client: Client) -> AsyncIterator[Survey]:
-        """On the client's connections, with a patience of its own."""
+        """Open a survey that uses the client's connection settings, but its own short timeouts."""
         async with Admin(**{**client.settings, "policy": _POLICY}) as admin:
             yield cls(admin, client.settings["environment"].clock.wall_ms())
 
     async def ask(self, subject: str, call: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
-        """The answer; None: the subject was deleted a moment ago, or there is a new gap."""
+        """Make one request and return its answer.
+
+        Return None if the request fails, which records a gap, or if its subject was just deleted.
+        """
         left_s = min(QUESTION_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
         try:
             if left_s <= 0:
@@ -89,7 +92,7 @@ class Survey:
     async def ask_each(
         self, kind: str, names: Iterable[str], call: Callable[[str], Awaitable[AnswerT]]
     ) -> dict[str, AnswerT]:
-        """The answers that came, by name."""
+        """Make one request per name, and return the successful answers by name."""
         waiting, answers = iter(names), dict[str, AnswerT]()
 
         async def work() -> None:
@@ -101,7 +104,7 @@ class Survey:
         return dict(sorted(answers.items()))
 
     async def nodes(self, cluster: ClusterDescription | None) -> Facts:
-        """Nodes, replicas and topics."""
+        """Collect the facts about nodes, replicas and topics."""
         live = {
             each.address: each.node_id for each in (cluster.nodes if cluster else ()) if each.live
         }
@@ -120,7 +123,10 @@ class Survey:
         )
 
     async def everything(self) -> Facts:
-        """Also groups and queues; of a user who may not see the cluster, those that it may see."""
+        """Collect all facts, including those about consumer groups and queues.
+
+        A user who may not describe the cluster still gets the facts that it is allowed to see.
+        """
         cluster = await self.ask(CLUSTER, self.admin.describe_cluster)
         if cluster is None and all(gap.cause is not Cause.RIGHTS for gap in self.gaps):
             return Facts(self._now_ms, gaps=tuple(self.gaps))
@@ -162,7 +168,10 @@ class Survey:
         return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
 
     async def _rights(self, cluster: ClusterDescription | None) -> str:
-        """Who asks. Lists leave out silently what a user may not see, so that is noted here."""
+        """Return the caller's principal, and record a gap if it may not describe everything.
+
+        Listings silently omit what a user may not see, so no other request would reveal that.
+        """
         me = await self.ask("the user's permissions", self.admin.who_am_i)
         if me is None or not me.principal.startswith(USER):
             return ""

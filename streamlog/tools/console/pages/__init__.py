@@ -1,1 +1,1 @@
-"""The pages. Each module has `PAGES`: what is shown at a path, and what its forms do."""
+"""The console's pages. Each module has a table `PAGES`, which maps paths to their handlers."""

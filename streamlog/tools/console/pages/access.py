@@ -1,4 +1,4 @@
-"""Users and their rights: roles, API keys, quotas, ACLs, and what a user may do."""
+"""The pages for users, roles, API keys, quotas and ACLs, and for checking a user's permissions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from streamlog.tools.console.visit import Fields, Page, Visit
 
 
 async def users(visit: Visit) -> Response:
-    """Also those who have a role or a quota and no entry: users of an OpenID provider, and `*`."""
+    """List the users, including OpenID users and `*` if they have a role or a quota."""
     by_user: dict[str, dict[str, list[AccessEntry]]] = defaultdict(lambda: defaultdict(list))
     for entry in await visit.admin.describe_access():
         if isinstance(entry, User | RoleMember | ApiKey | Quota):
@@ -25,7 +25,7 @@ async def users(visit: Visit) -> Response:
 
 
 async def acls(visit: Visit) -> Response:
-    """With `user`, also what the node decides for that user on one resource."""
+    """List the ACLs. If the query names a `user`, also show its permissions on one resource."""
     query = visit.query
     entries = [each for each in await visit.admin.describe_access() if isinstance(each, Acl)]
     decisions = None
@@ -42,7 +42,7 @@ async def acls(visit: Visit) -> Response:
 
 
 async def create_user(visit: Visit) -> Response:
-    """With a password, and roles."""
+    """Create a user with a password and roles."""
     form = visit.form
     # A role may have spaces, and commas if it is quoted, as the name of an LDAP group must be.
     try:
@@ -55,13 +55,13 @@ async def create_user(visit: Visit) -> Response:
 
 
 async def add_role(visit: Visit) -> Response:
-    """To a user."""
+    """Give a role to a user."""
     member = RoleMember(visit.form["role"].strip(), visit.form["member"].strip())
     return _done(visit, await visit.admin.alter_access(put=[member]))
 
 
 async def add_acl(visit: Visit) -> Response:
-    """A name that ends with * is a prefix; an empty one stands for all."""
+    """Add an ACL. A name that ends with * is a prefix, and an empty name matches all resources."""
     form = visit.form
     if (operation := Operation.__members__.get(form["operation"])) is None:
         raise ValueError(f"operation must be one of {', '.join(Operation.__members__)}")
@@ -79,7 +79,7 @@ async def add_acl(visit: Visit) -> Response:
 
 
 async def remove(visit: Visit) -> Response:
-    """The entry with a key. The node refuses a change that would lock the visitor out."""
+    """Remove the entry that the form names. The node refuses a change that locks the visitor out."""
     key = visit.form["entry"]
     found = [each for each in await visit.admin.describe_access() if each.key == key]
     if not found:

@@ -1,4 +1,4 @@
-"""Consumer groups: their lag, the record that a member holds, and a reset with a preview."""
+"""The pages for consumer groups, which show lag and held records, and reset offsets."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from streamlog.tools.doctor.stalls import Stall
 
 
 async def group_list(visit: Visit) -> Response:
-    """The one that is furthest behind comes first."""
+    """List the consumer groups. By default, the one that is furthest behind comes first."""
     groups = visit.matching(await visit.admin.list_groups(), lambda group: group.name)
     survey = await lags_of(visit)
     lags = survey.value or {}
@@ -34,7 +34,7 @@ async def group_list(visit: Visit) -> Response:
 
 
 async def one_group(visit: Visit) -> Response:
-    """Partitions with the oldest unread records first."""
+    """Show one consumer group. The partitions with the oldest unread records come first."""
     name = visit.query["group"]
     group = await visit.admin.describe_group(name)
     partitions = sorted(group.partitions, key=lambda each: -(each.lag_seconds or 0))
@@ -64,8 +64,11 @@ async def one_group(visit: Visit) -> Response:
 
 
 async def preview_reset(visit: Visit) -> Response:
-    """With `to`, what would change. Its form carries these very offsets, so what is done is what was
-    seen, however the logs grow meanwhile."""
+    """Show the reset form, and a preview of the changes if the query has `to`.
+
+    The form carries the previewed offsets, so the reset applies exactly those even if the logs
+    grow.
+    """
     group = await visit.admin.describe_group(visit.query["group"], lag=False)
     changes, problem = None, None
     if visit.query["to"]:
@@ -84,7 +87,9 @@ async def preview_reset(visit: Visit) -> Response:
 
 
 async def reset(visit: Visit) -> Response:
-    """To `offsets`: words of TOPIC/PARTITION/OFFSET."""
+    """Reset the group to the form's `offsets`, a list of TOPIC/PARTITION/OFFSET separated by
+    spaces.
+    """
     name = visit.query["group"]
     places = (word.split("/") for word in visit.form["offsets"].split())
     offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in places}

@@ -1,4 +1,4 @@
-"""The first page: what is wrong, the traffic, the nodes, and the groups that are furthest behind."""
+"""The start page, which shows findings, traffic, nodes, and the groups that are furthest behind."""
 
 from __future__ import annotations
 
@@ -16,11 +16,10 @@ GROUPS_SHOWN: Final = 5
 
 
 async def overview(visit: Visit) -> Response:
-    """Each part is a survey of its own: one that fails or is slow leaves the others."""
+    """Show the overview. Each part has its own survey, so a slow or failed one blocks no other."""
     cluster = await visit.survey("cluster", visit.admin.describe_cluster)
-    nodes = (
-        cluster.value and cluster.value.nodes
-    )  # "Healthy" is not kept beside a node that is down.
+    # The nodes are part of the survey's key, so a cached "Healthy" never appears beside a dead node.
+    nodes = cluster.value and cluster.value.nodes
     traffic, findings, storage, lags = await asyncio.gather(
         visit.survey("traffic", visit.admin.metric_history),
         visit.survey(("findings", nodes), lambda: diagnose(visit.client)),

@@ -1,4 +1,4 @@
-"""Queues: their depth and rates, their messages and dead letters, and how they are changed."""
+"""The pages for queues, which show depth, rates, messages and dead letters, and change queues."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from streamlog.tools.console.values import PREVIEW_BYTES
 from streamlog.tools.console.visit import PAGE_ROWS, Page, Visit
 
 COUNTED_MAX: Final = 1_000
-"""Dead letters are counted by reading them."""
+"""The most dead letters that are counted, because counting them means reading them."""
 REDRIVE_S: Final = 30
 FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
 """The settings that the form for a new queue offers."""
 
 
 async def queue_list(visit: Visit) -> Response:
-    """With the number of dead letters that wait, where the user may read them."""
+    """List the queues, with their number of dead letters if the user may read those."""
     queues = visit.paged(visit.matching(await visit.admin.list_queues(), lambda queue: queue.name))
     names = [queue.name for queue in queues.rows if queue.totals.dead_letters]
 
@@ -73,7 +73,7 @@ async def create(visit: Visit) -> Response:
 
 
 async def one_queue(visit: Visit) -> Response:
-    """With its oldest dead letters whose error contains `error`."""
+    """Show one queue, with its oldest dead letters whose error contains the query's `error`."""
     name, error = visit.query["queue"], visit.query["error"]
     queue = await visit.admin.describe_queue(name)
     topic = queue.settings.get(DEAD_LETTER_TOPIC)
@@ -120,7 +120,7 @@ async def pause(visit: Visit) -> Response:
 
 
 async def resume(visit: Visit) -> Response:
-    """Deliver again, also after the queue's breaker has paused it."""
+    """Resume deliveries, even if the queue's circuit breaker paused them."""
     name = visit.query["queue"]
     await visit.admin.alter_queue(name, reset=["paused"])
     return visit.done(f"Queue {name} was resumed.", visit.path, queue=name)
@@ -136,7 +136,7 @@ async def purge(visit: Visit) -> Response:
 
 
 async def redrive(visit: Visit) -> Response:
-    """The one with an `id`, or the oldest `count` that the page's filter passes."""
+    """Redrive the dead letter with the form's `id`, or the oldest `count` that match the filter."""
     name, error, form = visit.query["queue"], visit.query["error"], visit.form
     where = DeadLetterFilter(ids=[form["id"]] if form["id"] else None, error=error)
     limit = form.number("count", 1, COUNTED_MAX) or 1
@@ -160,7 +160,7 @@ async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:
 
 
 def _shortened(letter: DeadLetter) -> DeadLetter:
-    """A survey is kept for a while, and shows previews only."""
+    """Cut a dead letter down to its preview, because a survey keeps its result in memory."""
     key, value = (each and each[: PREVIEW_BYTES + 1] for each in (letter.key, letter.value))
     return replace(letter, key=key, value=value, headers=())
 

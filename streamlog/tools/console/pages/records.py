@@ -1,4 +1,4 @@
-"""Records: found, followed live, shown one by one, and produced."""
+"""The pages that search, follow, show and produce records."""
 
 from __future__ import annotations
 
@@ -23,12 +23,15 @@ from streamlog.tools.console.search import (
 from streamlog.tools.console.visit import Page, Visit
 
 READ_S: Final = 10
-"""A consumer would wait for ever for a leader that has died."""
+"""The time limit for a read. Without it, a consumer would wait forever for a dead leader."""
 PRODUCE_MS: Final = 10_000
 
 
 async def browse(visit: Visit) -> Response:
-    """The newest first, or with `from` the oldest from there on; `cursor` names what a page has left."""
+    """Show one page of records, newest first, or oldest first if the query has `from`.
+
+    The query's `cursor` names the offsets that the previous page left unsearched.
+    """
     top, query = await heading(visit), visit.query
     cursors = visit.session.cursors
 
@@ -49,8 +52,10 @@ async def browse(visit: Visit) -> Response:
 
 
 async def tail(visit: Visit) -> Response:
-    """The newest page of what came since the `cursor`, and how much else did. The browser asks once a
-    second, so what it gets is bounded however fast the topic is written."""
+    """Show the newest page of the records that arrived since `cursor`, and count the skipped ones.
+
+    The browser polls once per second, so its traffic is bounded however fast the topic is written.
+    """
     topic = await visit.admin.describe_topic(visit.query["topic"])
     bounds = await bounds_of(visit.admin, _pairs(visit, topic))
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
@@ -70,12 +75,12 @@ async def tail(visit: Visit) -> Response:
 
 
 async def one_record(visit: Visit) -> Response:
-    """The first at or after an offset."""
+    """Show the first record at or after an offset."""
     return visit.page("record.html", record=await _record(visit))
 
 
 async def download(visit: Visit) -> Response:
-    """Its value as it is, under a type that no browser shows."""
+    """Send a record's raw value, with a media type that browsers do not render."""
     record = await _record(visit)
     name = f"{record.topic}-{record.partition}-{record.offset}.bin"
     headers = {"Content-Disposition": f'attachment; filename="{name}"'}
@@ -83,12 +88,12 @@ async def download(visit: Visit) -> Response:
 
 
 async def new_record(visit: Visit) -> Response:
-    """The form."""
+    """Show the form that produces a record."""
     return visit.page("topic_produce.html", **await heading(visit), **await figures(visit))
 
 
 async def produce(visit: Visit) -> Response:
-    """One record."""
+    """Produce one record from the form."""
     form, topic = visit.form, visit.query["topic"]
     headers = []
     for line in filter(str.strip, form["headers"].split("\n")):

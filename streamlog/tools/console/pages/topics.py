@@ -1,4 +1,4 @@
-"""Topics: the list, a topic's partitions, groups and settings; creating and changing one."""
+"""The pages that list, create and change topics, and show their partitions, groups and settings."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ REPLICAS_MAX: Final = 7
 
 
 async def topic_list(visit: Visit) -> Response:
-    """The cluster's own topics are left out unless they are asked for."""
+    """List the topics. Internal topics are omitted unless the query asks for them."""
     listed = await visit.admin.list_topics()
     listed = [each for each in listed if visit.query["internal"] or not is_internal(each.name)]
     topics = visit.matching(listed, lambda topic: topic.name)
@@ -39,12 +39,12 @@ async def topic_list(visit: Visit) -> Response:
 
 
 async def new_topic(visit: Visit) -> Response:
-    """The form."""
+    """Show the form that creates a topic."""
     return visit.page("topic_new.html", retention=quantity_text(TopicConfig().retention_ms, "ms"))
 
 
 async def create(visit: Visit) -> Response:
-    """What is left empty gets the cluster's default."""
+    """Create a topic. An empty field gets the cluster's default."""
     form, retention = visit.form, visit.form["retention.ms"].strip()
     topic = await visit.admin.create_topic(
         form["name"].strip(),
@@ -56,14 +56,17 @@ async def create(visit: Visit) -> Response:
 
 
 async def heading(visit: Visit) -> dict[str, Any]:
-    """For the template that all pages of a topic extend. Raises TopicUnknown."""
+    """Return the values for the heading that all pages of a topic share. Raises TopicUnknown."""
     topic = await visit.admin.describe_topic(visit.query["topic"])
     config = {each.key: readable(TOPIC_SETTINGS, each.key, each.value) for each in topic.config}
     return {"topic": topic, "config": config, "is_internal": is_internal(topic.name)}
 
 
 async def figures(visit: Visit) -> dict[str, Any]:
-    """Size and rate for that template; ask last, so that the page does not wait behind them."""
+    """Return the topic's size and rate for that heading.
+
+    Call this last, so that the page's other requests do not wait behind these surveys.
+    """
     name = visit.query["topic"]
     rates, storage = await asyncio.gather(
         visit.survey("rates", visit.admin.topic_rates), storage_of(visit)
@@ -75,7 +78,7 @@ async def figures(visit: Visit) -> dict[str, Any]:
 
 
 async def partitions(visit: Visit) -> Response:
-    """Traffic, and where each partition lives."""
+    """Show the topic's traffic, and the replicas of each partition."""
     top = await heading(visit)
     name, admin = top["topic"].name, visit.admin
     shown = visit.paged(top["topic"].partitions)
@@ -102,7 +105,7 @@ async def partitions(visit: Visit) -> Response:
 
 
 async def readers(visit: Visit) -> Response:
-    """The groups that read it."""
+    """Show the consumer groups that read the topic."""
     top = await heading(visit)
     lags, more = await asyncio.gather(lags_of(visit), figures(visit))
     found = [lag for lag in (lags.value or {}).values() if top["topic"].name in lag.topics]
@@ -111,13 +114,13 @@ async def readers(visit: Visit) -> Response:
 
 
 async def settings(visit: Visit) -> Response:
-    """All of them, with what they mean."""
+    """Show all settings of the topic, with their descriptions."""
     top = await heading(visit) | await figures(visit)
     return visit.page("topic_settings.html", **top)
 
 
 async def alter(visit: Visit) -> Response:
-    """Only what the visitor changed is sent: others may have changed the rest meanwhile."""
+    """Send only the settings that the visitor changed, because others may have changed the rest."""
     form, name = visit.form, visit.query["topic"]
     keys = [field.removeprefix("was:") for field in form if field.startswith("was:")]
     changed = {key: form[key].strip() for key in keys if form[key].strip() != form[f"was:{key}"]}
@@ -132,14 +135,14 @@ async def alter(visit: Visit) -> Response:
 
 
 async def add_partitions(visit: Visit) -> Response:
-    """Up to a number in all."""
+    """Add partitions until the topic has the total that the form gives."""
     name, count = visit.query["topic"], visit.form.number("partitions", 1, PARTITIONS_MAX) or 0
     await visit.admin.add_partitions(name, count)
     return visit.done(f"{name} has {count} partitions now.", visit.path, topic=name)
 
 
 async def delete(visit: Visit) -> Response:
-    """Its name must be typed."""
+    """Delete the topic. The visitor must have typed its name."""
     name = visit.query["topic"]
     if visit.form["confirm"].strip() != name:
         raise ValueError(f"type {name} to delete this topic; nothing was deleted")

@@ -1,4 +1,4 @@
-// What pages do by themselves: refresh, open records in place, follow a topic, read charts.
+// This script refreshes pages, expands records in place, follows a topic live, and shows chart values.
 // Everything else is links and forms. No markup is built here: it all comes escaped from the server.
 "use strict";
 
@@ -39,7 +39,7 @@ on("keydown", "body", (_, event) => {
   }
 });
 
-/** The page at an address; null if it can not be had, and the banner says why. */
+/** Fetch and parse a page. If that fails, show the reason in the banner and return null. */
 async function load(address, fields = {}) {
   const url = new URL(address, location);
   for (const [name, value] of Object.entries(fields)) url.searchParams.set(name, value);
@@ -52,7 +52,7 @@ async function load(address, fields = {}) {
     if (response.ok && !response.redirected) page = parsed;
     else problem = `${one("h1", parsed).textContent}: ${one("[role=alert]", parsed).textContent}.`;
   } catch {
-    // The banner tells it.
+    // The banner reports the failure.
   }
   const banner = one("#stale");
   banner.hidden = page !== null || one(".failure") !== null;
@@ -62,7 +62,7 @@ async function load(address, fields = {}) {
 
 // Refreshing.
 
-/** Somebody reads or copies there: new content would take it away. */
+/** Return whether the user is reading or selecting in this part, which a refresh would disturb. */
 function isInUse(part) {
   const selection = getSelection();
   return (
@@ -125,10 +125,10 @@ on("click", "#tail", async (button) => {
   one("#outcome").hidden = true;
   const list = one("#found .records");
   const filter = Object.fromEntries(new FormData(button.form));
-  list.replaceChildren(); // What came between those and now would be missing unnoticed.
+  list.replaceChildren(); // Otherwise the gap between the old rows and the live ones would go unnoticed.
   let cursor = "";
   while (run === tailRuns) {
-    // It rests while a record is open, which would move away, and while nobody looks.
+    // Pause while the tab is hidden, and while a record is expanded, since new rows would move it.
     const rests = document.hidden || one("[aria-expanded=true]", list);
     const page = !rests && (await load(button.dataset.source, { ...filter, cursor }));
     if (page && run === tailRuns) {

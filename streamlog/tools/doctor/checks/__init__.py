@@ -17,21 +17,21 @@ from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Finding, Severity, Symptom
 
 FINDINGS_PER_CHECK_MAX: Final = 5
-"""One more says how many were left out."""
+"""The most findings listed per check. One extra finding counts the omitted ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A row of the table in docs/operators/doctor.md."""
+    """One check of the doctor. Each has a row in the table in docs/operators/doctor.md."""
 
     severity: Severity
     find: Callable[[Facts], Iterable[Symptom]]
-    """Yields the worst first."""
+    """The function that yields the check's symptoms, worst first."""
     impact: str
 
     @property
     def name(self) -> str:
-        """That of its function. It is stable: scripts match it."""
+        """The name of the check's function. It must not change, because scripts match on it."""
         return self.find.__name__
 
 
@@ -109,12 +109,12 @@ CHECKS: Final = (
     Check(_NOTICE, security.cluster_open,
           "This is safe only if you trust everyone on the network."),
 )
-"""Worst first; of one severity, causes before their effects."""
+"""All checks, worst first. Within one severity, causes come before their effects."""
 # fmt: on
 
 
 def judge(facts: Facts) -> list[Finding]:
-    """The findings in the order of CHECKS."""
+    """Run all checks on the facts, and return the findings in the order of CHECKS."""
     findings = []
     for check in CHECKS:
         symptoms = list(check.find(facts))

@@ -1,4 +1,4 @@
-"""Checks that tell what the doctor could not see."""
+"""Checks that report what the doctor could not inspect."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from streamlog.tools.doctor.finding import Symptom, command, first_of
 
 
 def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
-    """No node describes the cluster."""
+    """Report that no node answered the request to describe the cluster."""
     for gap in facts.gaps:
         if (gap.subject, gap.cause) == (CLUSTER, Cause.FAILURE):
             yield Symptom(
@@ -22,7 +22,7 @@ def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
 
 
 def login_refused(facts: Facts) -> Iterator[Symptom]:
-    """The credentials are missing, wrong, expired or revoked."""
+    """Report that the credentials are missing, wrong, expired or revoked."""
     if refused := [gap for gap in facts.gaps if gap.cause is Cause.LOGIN]:
         yield Symptom(
             f"the cluster requires a valid login ({refused[0].detail})",
@@ -31,7 +31,7 @@ def login_refused(facts: Facts) -> Iterator[Symptom]:
 
 
 def not_permitted(facts: Facts) -> Iterator[Symptom]:
-    """The user may not see everything."""
+    """Report what the user lacks the permission to see."""
     denied = [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]
     if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS)]:
         user = facts.principal.removeprefix(USER)
@@ -57,7 +57,7 @@ def _unchecked(denied: list[Gap]) -> str:
 
 
 def not_checked(facts: Facts) -> Iterator[Symptom]:
-    """Questions failed; those to a silent node have a finding of their own."""
+    """Report failed requests, except those that `node_silent` already covers."""
     silent = {node.address for node in facts.nodes if facts.health.get(node.node_id) is None}
     if failed := [
         gap

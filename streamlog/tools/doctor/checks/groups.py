@@ -1,4 +1,7 @@
-"""Checks of consumer groups: one finding a group, that with the oldest unread record first."""
+"""Checks of consumer groups.
+
+Each check yields at most one finding per group, starting with the group that is furthest behind.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,9 @@ if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupPartitionLag
 
 RETENTION_SHARE_MAX: Final = 0.5
-"""Of what a topic keeps, so much may be unread."""
+"""The doctor warns when more than this share of a topic's retention is unread."""
 HEADROOM: Final = 4
-"""A proposed retention is so many times what is unread."""
+"""The retention that the doctor proposes is this multiple of the unread amount."""
 
 
 def _groups(facts: Facts) -> list[GroupDescription]:
@@ -39,7 +42,7 @@ def _name(partition: GroupPartitionLag) -> str:
 
 
 def group_missed_records(facts: Facts) -> Iterator[Symptom]:
-    """A committed offset is below the start of its log."""
+    """Find the groups that have a committed offset below the start of its log."""
     for group in _groups(facts):
         missed = {
             each: each.start_offset - each.committed.offset
@@ -64,7 +67,7 @@ def group_missed_records(facts: Facts) -> Iterator[Symptom]:
 
 
 def group_near_retention(facts: Facts) -> Iterator[Symptom]:
-    """More than half of what a partition keeps, by age or by size, is unread."""
+    """Find the groups that are behind by more than half of the retention time or size."""
     configs = {
         name: TopicConfig.from_stored({e.key: e.value for e in topic.config if e.overridden})
         for name, topic in facts.described.items()
@@ -85,7 +88,9 @@ def group_near_retention(facts: Facts) -> Iterator[Symptom]:
 def _near(
     facts: Facts, partition: GroupPartitionLag, config: TopicConfig
 ) -> tuple[str, str, str] | None:
-    """How much is unread, how much is kept, and a setting that keeps enough."""
+    """Return the unread amount, the retention and a sufficient setting, or None if there is no
+    risk.
+    """
     lag_ms = _lag_ms(partition)
     if 0 < RETENTION_SHARE_MAX * config.retention_ms < lag_ms:
         days = math.ceil(HEADROOM * lag_ms / DAY_MS)
@@ -102,7 +107,7 @@ def _near(
 
 
 def group_stuck(facts: Facts) -> Iterator[Symptom]:
-    """A member holds a record for minutes, or records wait while their owner commits nothing."""
+    """Find the groups in which a member holds a record for minutes, or has stopped committing."""
     for group in _groups(facts):
         stall = stall_of(group, facts.now_ms)
         if stall.cause is not None:
@@ -139,7 +144,10 @@ def _stuck_on(group: GroupDescription, cause: Holding) -> Symptom:
 
 
 def group_without_members(facts: Facts) -> Iterator[Symptom]:
-    """Records wait, and nobody commits: a reader that assigns itself partitions is no member."""
+    """Find the groups that have waiting records, but neither members nor recent commits.
+
+    Commits count because a consumer that assigns its own partitions is not a member.
+    """
     for group in _groups(facts):
         if not group.empty_since_ms or not group.lag_records:
             continue
@@ -155,7 +163,7 @@ def group_without_members(facts: Facts) -> Iterator[Symptom]:
 
 
 def group_problem(facts: Facts) -> Iterator[Symptom]:
-    """What the coordinator reports, unless the group is told as stuck."""
+    """Report the coordinator's findings, except those that `group_stuck` already covers."""
     for group in _groups(facts):
         stall = stall_of(group, facts.now_ms)
         stuck = stall.member_ids if stall.cause or stall.partitions else ()

@@ -1,4 +1,7 @@
-"""Checks of nodes and controllers. What only a node can know, it reports as a named problem."""
+"""Checks of nodes and controllers.
+
+A node reports the conditions that only it can detect as named problems.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,9 @@ if TYPE_CHECKING:
 
 FREE_BYTES_MIN: Final = 256 * MIB
 FREE_SHARE_MIN: Final = 0.1
-"""Of what the node stores."""
+"""The doctor warns when a node's free space is below this share of what it stores."""
 NODES_FOR_A_FAILURE: Final = 3
-"""The fewest of which a majority is left when one fails."""
+"""The smallest number of nodes that keeps a majority when one fails."""
 _DISK_FULL: Final = ("disk_full",)
 _CLOCKS: Final = ("clock_wrong", "clocks_disagree")
 _MAKE_ROOM: Final = (
@@ -28,12 +31,12 @@ _MAKE_ROOM: Final = (
 
 
 def active_nodes(facts: Facts) -> list[int]:
-    """Those that live and take new replicas."""
+    """Return the ids of the nodes that are live and accept new replicas."""
     return [node.node_id for node in facts.nodes if node.live and node.condition == "active"]
 
 
 def no_majority(facts: Facts) -> Iterator[Symptom]:
-    """The metadata has no leader."""
+    """Report that the metadata has no leader."""
     if facts.cluster is None or facts.cluster.metadata_leader_node_id:
         return
     controllers = [node for node in facts.nodes if node.controller]
@@ -55,7 +58,7 @@ def no_majority(facts: Facts) -> Iterator[Symptom]:
 
 
 def node_down(facts: Facts) -> Iterator[Symptom]:
-    """The answering node does not hear of it."""
+    """Find the nodes with which the responding node has lost contact."""
     for node in facts.nodes:
         if not node.live:
             yield Symptom(
@@ -66,7 +69,7 @@ def node_down(facts: Facts) -> Iterator[Symptom]:
 
 
 def node_silent(facts: Facts) -> Iterator[Symptom]:
-    """Nodes hear of it, and this client does not."""
+    """Find the nodes that are in contact with the cluster, but do not answer this client."""
     for node in facts.nodes:
         if node.live and facts.health.get(node.node_id) is None:
             yield Symptom(
@@ -78,14 +81,14 @@ def node_silent(facts: Facts) -> Iterator[Symptom]:
 
 
 def disk_full(facts: Facts) -> Iterator[Symptom]:
-    """A node says so."""
+    """Find the nodes that report a full disk."""
     for name, problem in _reported(facts):
         if name in _DISK_FULL:
             yield Symptom(problem, _MAKE_ROOM, command("topic list --size"))
 
 
 def clock_wrong(facts: Facts) -> Iterator[Symptom]:
-    """A node says that its clock differs from the others'."""
+    """Find the nodes that report a clock that differs from the others."""
     for name, problem in _reported(facts):
         if name in _CLOCKS:
             yield Symptom(
@@ -95,7 +98,7 @@ def clock_wrong(facts: Facts) -> Iterator[Symptom]:
 
 
 def node_problem(facts: Facts) -> Iterator[Symptom]:
-    """Whatever else a node reports, also one of a later release."""
+    """Report all other problems of nodes, including kinds that a later release adds."""
     for name, problem in _reported(facts):
         if name not in _DISK_FULL + _CLOCKS:
             yield Symptom(
@@ -112,7 +115,7 @@ def _reported(facts: Facts) -> list[tuple[str, str]]:
 
 
 def disk_low(facts: Facts) -> Iterator[Symptom]:
-    """Little is free, and the disk is not full yet."""
+    """Find the nodes whose disk is nearly full, but not full yet."""
     full = {each.node_id for n in facts.answers for each in n.problems if each.name in _DISK_FULL}
     for node in sorted(facts.stored.values(), key=lambda each: each.disk_free_bytes):
         size_bytes = sum(replica.size_bytes for replica in node.replicas)
@@ -127,7 +130,7 @@ def disk_low(facts: Facts) -> Iterator[Symptom]:
 
 
 def few_controllers(facts: Facts) -> Iterator[Symptom]:
-    """There are nodes enough for the metadata to survive a failure, and it would not."""
+    """Report that the metadata would not survive a failure, although there are enough nodes."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
     active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
     if len(controllers) < NODES_FOR_A_FAILURE <= len(active):
@@ -139,7 +142,7 @@ def few_controllers(facts: Facts) -> Iterator[Symptom]:
 
 
 def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
-    """An operator took it out, and may have forgotten it."""
+    """Find the nodes that an operator took out of service, and may have forgotten."""
     for node in facts.nodes:
         if node.condition == "maintenance":
             yield Symptom(
@@ -157,7 +160,7 @@ def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
 
 
 def _removal(facts: Facts, node: NodeDescription) -> str:
-    """Return the steps that remove an empty node. A controller must first be succeeded."""
+    """Return the steps that remove an empty node. A controller must first be replaced in that role."""
     removal = f"remove it ({command('node remove', node.node_id)})"
     if not node.controller:
         return removal
@@ -170,7 +173,7 @@ def _removal(facts: Facts, node: NodeDescription) -> str:
 
 
 def version_not_raised(facts: Facts) -> Iterator[Symptom]:
-    """All nodes were upgraded."""
+    """Report that all nodes were upgraded, but the cluster version was not raised."""
     cluster = facts.cluster
     if cluster and cluster.newest_cluster_version > cluster.cluster_version:
         yield Symptom(

@@ -1,4 +1,4 @@
-"""Checks of partitions and their replicas; however many are affected, they make few findings."""
+"""Checks of partitions and their replicas. One finding summarizes many affected partitions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_nam
 
 
 def partitions_without_leader(facts: Facts) -> Iterator[Symptom]:
-    """The answering node knows none."""
+    """Report the partitions for which the responding node knows no leader."""
     if facts.cluster is None or not (count := facts.cluster.leaderless_partition_count):
         return
     names = first_of(
@@ -32,7 +32,10 @@ def partitions_without_leader(facts: Facts) -> Iterator[Symptom]:
 
 
 def under_replicated(facts: Facts) -> Iterator[Symptom]:
-    """A replica is down or far behind; not judged unless all live nodes told of theirs."""
+    """Report the partitions that have a replica that is down or far behind.
+
+    The check is skipped unless every live node has reported its replicas.
+    """
     if not facts.stored or facts.stored.keys() != facts.health.keys():
         return
     if pairs := replicas.under_replicated(facts.topics, facts.partitions):
@@ -54,7 +57,7 @@ def _start_nodes(facts: Facts, otherwise: str) -> str:
 
 
 def data_damaged(facts: Facts) -> Iterator[Symptom]:
-    """A node could not read back part of a log, and has not repaired it."""
+    """Find the nodes that could not read back part of a log, and have not repaired it."""
     for node in facts.answers:
         if node.range_count:
             names = dict.fromkeys(
@@ -71,7 +74,7 @@ def data_damaged(facts: Facts) -> Iterator[Symptom]:
 
 
 def replicas_lost(facts: Facts) -> Iterator[Symptom]:
-    """A node may have forgotten what they promised."""
+    """Find the nodes with replicas that may have forgotten their votes or acknowledged writes."""
     for node in facts.stored.values():
         if names := [f"{each.topic}/{each.partition}" for each in node.replicas if each.lost]:
             yield Symptom(
@@ -84,7 +87,7 @@ def replicas_lost(facts: Facts) -> Iterator[Symptom]:
 
 
 def single_replica(facts: Facts) -> Iterator[Symptom]:
-    """There are nodes enough for a topic to survive a failure, and it would not."""
+    """Find the topics with one replica, if the cluster has enough nodes for three."""
     if len(active_nodes(facts)) < NODES_FOR_A_FAILURE:
         return
     for topic in sorted(facts.topics, key=lambda each: is_internal(each.name)):

@@ -56,7 +56,7 @@ def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
 
 
 def queue_paused(facts: Facts) -> Iterator[Symptom]:
-    """By its setting, or by its breaker."""
+    """Find the queues that are paused by their setting or by their circuit breaker."""
     for queue in facts.queues:
         if queue.paused:
             yield Symptom(
@@ -67,7 +67,7 @@ def queue_paused(facts: Facts) -> Iterator[Symptom]:
 
 
 def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
-    """Messages are ready, and nobody has or asks for any."""
+    """Find the queues whose messages are ready while no worker holds or requests any."""
     for queue in sorted(facts.queues, key=lambda each: -each.oldest_age_ms):
         attended = queue.leased or queue.delayed or queue.waiting_receivers
         if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:

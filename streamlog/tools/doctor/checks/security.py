@@ -11,14 +11,14 @@ from streamlog.tools.doctor.protection import Protection
 
 
 def certificate_expired(facts: Facts) -> Iterator[Symptom]:
-    """Of a node that still answers."""
+    """Find the nodes that still answer, but have an expired certificate."""
     for left_ms, node_id in _due(facts):
         if left_ms <= 0:
             yield _renew(f"a certificate of node {node_id} expired {duration_text(-left_ms)} ago")
 
 
 def certificate_expiring(facts: Facts) -> Iterator[Symptom]:
-    """The node says that its renewal is due."""
+    """Find the nodes that report a certificate that is due for renewal."""
     for left_ms, node_id in _due(facts):
         if left_ms > 0:
             yield _renew(f"a certificate of node {node_id} expires in {duration_text(left_ms)}")
@@ -43,7 +43,7 @@ def _renew(problem: str) -> Symptom:
 
 
 def cluster_open(facts: Facts) -> Iterator[Symptom]:
-    """A step of docs/operators/securing-a-cluster.md is left."""
+    """Report that a step of docs/operators/securing-a-cluster.md remains to be done."""
     protection = Protection.of(facts)
     remedy = f"To secure the cluster, take this step next: {protection.next_step}."
     if protection.is_open:

@@ -1,4 +1,4 @@
-"""The ASGI application: from an HTTP request to its action, and back."""
+"""The ASGI application, which authenticates each HTTP request, runs its action, and responds."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ BODY_BYTES_MAX: Final = 4 << 20
 HELD_BYTES_MAX: Final = 256 << 20
 """The limit for the bodies of all requests in progress, which users share."""
 SMALL_BODY_BYTES: Final = 16 << 10
-"""With keys, this much of a body is not counted. The limit on connections bounds it."""
+"""With a keys file, this much of each body is not counted. The connection limit bounds it."""
 CONNECTIONS_MAX: Final = 4_096
 THREAD_BYTES: Final = 64 << 10
 """A larger form is decoded off the event loop."""
@@ -62,7 +62,7 @@ _ANYBODY: Final = Signature("", "", "us-east-1", "", "", "")
 
 
 async def _get_caller_identity(call: Call) -> Result:
-    """Tools ask for the account before they make ARNs."""
+    """Return the caller's account, which tools request before they construct ARNs."""
     arn = f"arn:aws:iam::{ACCOUNT}:user/{call.key_id}"
     return {"Account": ACCOUNT, "UserId": call.key_id, "Arn": arn}
 
@@ -81,13 +81,13 @@ ACTIONS: Final[Mapping[str, Mapping[str, Action]]] = {
 
 
 class _Exchange:
-    """One request, and what is known of it so far."""
+    """One HTTP request, and the state that is collected while it is handled."""
 
     def __init__(self, request: Request) -> None:
         self.request, self.body = request, bytearray()
         self.signature = signatures.parse(request.headers.get("authorization", ""))
         self.account, self.charged_bytes = ANONYMOUS, 0
-        """Whose share of the memory holds the body, and how much of it."""
+        """The account whose share of memory the body counts against, and the bytes counted."""
         self.address = request.client.host if request.client else ""
         self.target = request.headers.get("x-amz-target", "")
         signed_for = self.signature.service if self.signature else ""
@@ -101,7 +101,7 @@ class _Exchange:
 
 
 class Application:
-    """Of one gateway; it follows the file of keys until `aclose`."""
+    """The ASGI application of one gateway. It watches the keys file until `aclose` is called."""
 
     def __init__(self, keys: Keys, connections_max: int = CONNECTIONS_MAX) -> None:
         report = asyncio.get_running_loop().call_exception_handler
@@ -113,7 +113,7 @@ class Application:
             self._tasks.start(task)
         self._memory = Shares(HELD_BYTES_MAX)
         # A request in progress, such as a long poll, keeps its connection. Even with the reserve,
-        # some connections must be left over, so that a new caller can be told from the others.
+        # some connections must be left over, so that a new caller can be identified.
         self._requests = Shares(connections_max * 3 // 4 if keys.are_checked else connections_max)
         self.stopping = asyncio.Event()
         """When it is set, long polls are answered at once."""
@@ -193,7 +193,7 @@ class Application:
         return await ACTIONS[service][action](call)
 
     def _log_refusal(self, exchange: _Exchange, error: AwsError) -> None:
-        """The cluster's audit log does not have this request, or only with the gateway's address."""
+        """Log a refused login. The cluster's audit log lacks it, or has only the gateway's address."""
         key_id = exchange.signature.key_id if exchange.signature else ""
         self._log.warn(
             "login_refused",
@@ -206,10 +206,10 @@ class Application:
         )
 
     async def _authenticated(self, exchange: _Exchange) -> Signature:
-        """Reads the body, unless the request is refused without it."""
+        """Read the body and verify the signature. Refuse before reading if the headers suffice."""
         request, signature = exchange.request, exchange.signature
         if not self._keys.are_checked:
-            # Else any web page could use a gateway on its reader's machine.
+            # Otherwise any web page could call a gateway on its visitor's machine.
             if request.method != "POST" or "origin" in request.headers:
                 why = "Without signatures, the gateway accepts only POST, and no requests from browsers."
                 raise AwsError("AccessDenied", why)
@@ -262,7 +262,10 @@ async def _form(store: Store, form: bytes) -> dict[str, Any]:
 
 
 def _origin(request: Request) -> str:
-    """It goes back to the caller only, who may therefore say what it likes."""
+    """Return the scheme and host that the caller used.
+
+    The headers need not be trusted, because the result is sent only to that caller.
+    """
     scheme = (
         "https" if request.headers.get("x-forwarded-proto") == "https" else request.scope["scheme"]
     )

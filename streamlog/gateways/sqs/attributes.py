@@ -1,6 +1,6 @@
-"""The attributes that can be set, and the values that each takes.
+"""Defines the attributes that can be set, and validates their values.
 
-A rule returns the form in which a value is stored, or raises ValueError with what is allowed.
+A rule returns a value in its stored form, or raises ValueError with the allowed values.
 """
 
 from __future__ import annotations
@@ -135,7 +135,9 @@ SUBSCRIPTION: Final[Mapping[str, Rule]] = {
 
 
 def checked(rules: Mapping[str, Rule], given: Mapping[str, str], service: str) -> dict[str, str]:
-    """In their stored form; an empty one is unset. Raises AwsError."""
+    """Validate attributes and return their stored form, in which empty means unset. Raises
+    AwsError.
+    """
     found = {}
     for name, value in given.items():
         if name not in rules:

@@ -1,4 +1,7 @@
-"""What an action gets, and what the actions of both services do alike. All raise AwsError."""
+"""Defines the `Call` that each action receives, and the helpers that SQS and SNS actions share.
+
+All functions raise AwsError for an invalid request.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ Failure = AwsError | ClientError
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request."""
+    """One authenticated request, with its parameters and the gateway's services."""
 
     service: str
     action: str
@@ -34,21 +37,21 @@ class Call:
     key_id: str
     region: str
     origin: str
-    """Scheme and host by which the caller reached the gateway."""
+    """The scheme and host by which the caller reached the gateway."""
     path: str
     tasks: Tasks
-    """Outlive the call."""
+    """The gateway's background tasks, which outlive the call."""
     fan_out: FanOut
     moves: Moves
     interruptions: Sequence[Callable[[], Awaitable[object]]]
-    """One returns when the caller has left, one when the gateway stops."""
+    """Functions that return when the caller disconnects, or when the gateway stops."""
 
     def arn(self, service: str, name: str) -> str:
-        """In the caller's region."""
+        """Return the ARN of a queue or topic in the caller's region."""
         return f"arn:aws:{service}:{self.region}:{ACCOUNT}:{name}"
 
     def url(self, name: str) -> str:
-        """Of a queue."""
+        """Return the URL of a queue."""
         return f"{self.origin}/{ACCOUNT}/{name}"
 
     def queue_name(self) -> str:
@@ -64,7 +67,10 @@ class Call:
         return queue
 
     async def topic(self, parameter: str = "TopicArn") -> Resource:
-        """Never cached: a subscription counts at every gateway from the moment it is made."""
+        """Return the topic that the request names.
+
+        The cache is not used, so that a new subscription takes effect at every gateway immediately.
+        """
         if not (name := name_in_arn(SNS, arn := self.parameters.required(parameter))):
             raise invalid(parameter, arn, f"It must look like {self.arn(SNS, 'NAME')}")
         if (topic := await self.store.find(SNS, name)) is None:
@@ -72,7 +78,10 @@ class Call:
         return topic
 
     def page(self, items: Mapping[str, T], size: int) -> tuple[list[T], str | None]:
-        """Of items by unique keys, and the NextToken. Deleting meanwhile makes none be skipped."""
+        """Return one page of items, sorted by their unique keys, and the NextToken.
+
+        The token holds the last key, so deleting an item between two pages skips no other item.
+        """
         try:
             after = urlsafe_b64decode(token := self.parameters.text("NextToken")).decode()
         except ValueError:
@@ -82,7 +91,7 @@ class Call:
         return [items[key] for key in keys[:size]], following
 
     def entries(self, name: str = "Entries") -> dict[str, Parameters]:
-        """Of a batch, by their ids."""
+        """Validate the entries of a batch request, and return them by id."""
         given, entries = self.parameters.structures(name), dict[str, Parameters]()
         if not given:
             why = f"There should be at least one {self.action}RequestEntry in the request."
@@ -112,7 +121,7 @@ class Call:
         check: Callable[[Parameters], T],
         carry_out: Callable[[list[T]], Awaitable[Sequence[Result | Failure]]],
     ) -> Result:
-        """Carry out the entries that pass a check, and tell of each."""
+        """Execute the entries that pass `check`, and report each entry's success or failure."""
         outcomes: dict[str, Result | Failure] = {}
         checked = {}
         for id_, entry in entries.items():
@@ -136,21 +145,21 @@ Action = Callable[[Call], Awaitable[Result]]
 
 
 def only(outcomes: Sequence[T | Failure]) -> T:
-    """The outcome of a batch of one; a failure is raised."""
+    """Return the outcome of a batch with one entry, or raise it if it is a failure."""
     if isinstance(outcome := outcomes[0], Failure):
         raise outcome
     return outcome
 
 
 def raise_failure(outcomes: Iterable[object]) -> None:
-    """The first, if there is any."""
+    """Raise the first failure among the outcomes, if there is one."""
     for each in outcomes:
         if isinstance(each, Failure):
             raise each
 
 
 def check_batch_size(entries: Mapping[str, Parameters], body: str, most_bytes: int) -> None:
-    """Of their bodies and attributes together."""
+    """Raise AwsError if the entries' bodies and attributes together exceed `most_bytes`."""
     size = sum(len(each.text(body).encode()) for each in entries.values()) + sum(
         len((name + each.text("DataType") + each.text("StringValue")).encode())
         + len(each.text("BinaryValue").rstrip("=")) * 3 // 4
@@ -165,7 +174,7 @@ def check_batch_size(entries: Mapping[str, Parameters], body: str, most_bytes: i
 
 
 def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:
-    """None removes a tag."""
+    """Validate tags and convert them to labels. A value of None removes the tag."""
     for key, value in tags.items():
         if not 1 <= len(key) <= 128:
             raise bad_tag_key()
@@ -175,7 +184,7 @@ def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:
 
 
 def bad_tag_key() -> AwsError:
-    """It is too short or too long."""
+    """Return the error for a tag key that is too short or too long."""
     return AwsError(
         "InvalidParameterValue", "Tag keys must be between 1 and 128 characters in length."
     )

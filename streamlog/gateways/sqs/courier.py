@@ -46,7 +46,7 @@ class Courier:
         self._progress = asyncio.Event()
 
     def update(self, topic: Resource, subscription: Subscription) -> None:
-        """Take over a description of the topic, unless a newer one is known."""
+        """Adopt a description of the topic, unless a newer one is known."""
         if topic.described_s >= self.topic.described_s:
             self.topic, self.subscription = topic, subscription
         self.position = max(self.position, subscription.position)

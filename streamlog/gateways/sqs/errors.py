@@ -1,4 +1,4 @@
-"""Errors by the names that AWS gives them."""
+"""Defines errors with the names and HTTP statuses that AWS uses, and maps client errors to them."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ T = TypeVar("T")
 
 
 class AwsError(Exception):
-    """What a request is answered with; `name` is that of the JSON protocol."""
+    """An error response to a request. `name` is the error's name in the JSON protocol."""
 
     def __init__(self, name: str, message: str) -> None:
         super().__init__(f"{name}: {message}")
@@ -67,23 +67,23 @@ class AwsError(Exception):
         self.fault = "Sender" if self.status < 500 else "Receiver"
 
     def code(self, service: str) -> str:
-        """Its name in the query protocol, and for most programs."""
+        """Return the error's code in the query protocol, which is the name that most programs see."""
         return _CODES.get(service, {}).get(self.name, self.name)
 
 
 def invalid(name: str, value: object, reason: str) -> AwsError:
-    """Of a parameter."""
+    """Return the error for a parameter with an invalid value."""
     why = f"Value {value!s:.300} for parameter {name} is invalid. Reason: {reason}."
     return AwsError("InvalidParameterValue", why)
 
 
 def missing(name: str) -> AwsError:
-    """Of a parameter."""
+    """Return the error for a missing parameter."""
     return AwsError("MissingParameter", f"The request must contain the parameter {name}.")
 
 
 def no_queue() -> AwsError:
-    """It does not exist."""
+    """Return the error for a queue that does not exist."""
     return AwsError("QueueDoesNotExist", "The specified queue does not exist.")
 
 
@@ -96,7 +96,11 @@ async def outcome_of(call: Awaitable[T]) -> T | ClientError:
 
 
 def as_aws_error(error: AwsError | ClientError) -> AwsError:
-    """SDKs repeat a call that was throttled or met an unavailable service, and no other."""
+    """Convert a client error to the corresponding AWS error.
+
+    The choice matters, because SDKs retry only calls that were throttled or met an unavailable
+    service.
+    """
     if isinstance(error, AwsError):
         return error
     if error.reason in (Reason.UNKNOWN_QUEUE.name, Reason.UNKNOWN_TOPIC.name):

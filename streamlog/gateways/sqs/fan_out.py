@@ -59,7 +59,7 @@ class _Topic:
 
 
 class FanOut:
-    """The deliveries of one gateway."""
+    """Runs the couriers of one gateway, one per subscription, and stores their positions."""
 
     def __init__(self, keys: Keys, tasks: Tasks, log: Log) -> None:
         self._keys, self._tasks, self._log = keys, tasks, log
@@ -85,10 +85,13 @@ class FanOut:
         self._topic(topic).settled = None
 
     async def relies_on_publishers(self, topic: Resource, subscription: Subscription) -> bool:
-        """Return whether it comes from an earlier release, and is still served as it was then.
+        """Return whether a subscription is delivered with each publisher's permissions.
 
-        A user could write such labels with a native client, and so use the permissions of publishers.
-        They are therefore honored only where an earlier release can have written them.
+        Earlier releases created such subscriptions, which have no owner. A user could forge their
+        labels
+        with a native client, and so use the permissions of publishers. The labels are therefore
+        honored
+        only where an earlier release can have written them.
         """
         if subscription.owner or await self._keys.logins_of(""):
             return False

@@ -1,6 +1,7 @@
-"""The filter policies of SNS, compiled to functions.
+"""Compiles the filter policies of SNS to functions.
 
-A policy's keys must all match, and a key matches when one of its conditions holds for one of its values.
+A message passes if all keys of the policy match. A key matches if one of its conditions holds for
+one of the message's values under that key.
 """
 
 from __future__ import annotations
@@ -41,7 +42,10 @@ class _Policy(NamedTuple):
 
 
 def compiled(text: str, *, on_body: bool) -> Test:
-    """Whether a parsed body, or `values_of` the attributes, pass. Raises AwsError."""
+    """Compile a policy to a test of a parsed body, or of `values_of` a message's attributes.
+
+    Raises AwsError if the policy is invalid.
+    """
     policy = _policy(parse_json(text), on_body, level=1, depth=1)
     if policy.keys > KEYS_MAX:
         raise _invalid(f"Filter policy can not have more than {KEYS_MAX} keys")
@@ -51,7 +55,7 @@ def compiled(text: str, *, on_body: bool) -> Test:
 
 
 def values_of(attributes: Mapping[str, Attribute]) -> dict[str, Any]:
-    """As a policy sees them. It does not see binary ones."""
+    """Return the attribute values that a policy is tested against. Binary attributes are omitted."""
 
     def value(attribute: Attribute) -> Any:
         if attribute.type.startswith("Number"):
@@ -63,7 +67,7 @@ def values_of(attributes: Mapping[str, Attribute]) -> dict[str, Any]:
 
 
 def _policy(policy: object, on_body: bool, level: int, depth: int) -> _Policy:
-    """`level` counts nested keys, `depth` also each $or."""
+    """Compile one object of a policy. `level` counts nested keys, and `depth` also counts each $or."""
     if not isinstance(policy, dict) or not policy or depth > DEPTH_MAX:
         raise _invalid(f"It must be made of objects with keys, at most {DEPTH_MAX} deep")
     parts = [_key(key, wanted, on_body, level, depth) for key, wanted in policy.items()]
@@ -100,7 +104,7 @@ def _key(key: str, wanted: object, on_body: bool, level: int, depth: int) -> _Po
 
 
 def _values(found: object, key: str) -> Iterator[Any]:
-    """Arrays count as their elements, however deep."""
+    """Yield the values under a key, flattening arrays of any depth."""
     value = found.get(key, _ABSENT) if isinstance(found, dict) else _ABSENT
     left = [_ABSENT if value == [] else value]
     while left:
@@ -188,7 +192,7 @@ def _cidr(block: str) -> Callable[[str], bool]:
 
 
 def _numeric(operand: Any) -> Test:
-    """Numbers count to five digits after the point."""
+    """Compile a numeric condition, which compares numbers to five decimal places."""
     match operand:
         case [str(sign), bound] if sign in _COMPARISONS:
             bounds = [(sign, bound)]

@@ -1,4 +1,4 @@
-"""Who may call: the API keys of a file, each with a client of its own."""
+"""Reads the API keys that may call the gateway from a file, and keeps one client per key."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _KEY: Final = re.compile(f"{API_KEY}([0-9a-f]{{16}})_[0-9a-f]+")
 
 
 def read_keys(path: Path) -> dict[str, str]:
-    """API keys by their ids. Raises ValueError, which shows nothing of the file."""
+    """Return the file's API keys by id. Raises ValueError, whose text never quotes the file."""
     keys = {}
     for number, line in enumerate(read_secret("the keys file", path).splitlines(), 1):
         if found := _KEY.fullmatch(text := line.partition("#")[0].strip()):
@@ -36,7 +36,10 @@ def read_keys(path: Path) -> dict[str, str]:
 
 
 class Keys:
-    """Of a file; without one, everybody calls with the gateway's own login. Raises ValueError."""
+    """The API keys of a keys file, and their stores. An invalid file raises ValueError.
+
+    Without a file, every caller uses the gateway's own login.
+    """
 
     def __init__(self, path: Path | None, connect: Callable[[str | None], Client]) -> None:
         self._path, self._connect = path, connect
@@ -48,18 +51,21 @@ class Keys:
 
     @property
     def are_checked(self) -> bool:
-        """Signatures are."""
+        """Whether the gateway has a keys file, and therefore verifies signatures."""
         return self._path is not None
 
     def secret(self, key_id: str) -> str:
-        """Raises AwsError."""
+        """Return the API key with this id. Raises AwsError if the file has no such key."""
         if key_id not in self._secrets:
             why = "The gateway's keys file has no such key. The access key id is the ID of slk_ID_SECRET."
             raise AwsError("InvalidClientTokenId", why)
         return self._secrets[key_id]
 
     def store(self, key_id: str) -> Store:
-        """Of a caller whose signature was right. Raises AwsError."""
+        """Return the store of a key. Use it for a caller only once its signature is verified.
+
+        Raises AwsError if the file has no such key.
+        """
         secret = self.secret(key_id) if self.are_checked else None
         if secret not in self._stores:
             self._stores[secret] = Store(partial(self._connect, secret), secret)
@@ -87,7 +93,7 @@ class Keys:
         return [each for each in logins if each.user == owner or not (owner or self.are_checked)]
 
     async def try_cluster(self) -> None:
-        """Raises what would refuse every caller: ClientError, ValueError."""
+        """Raise ClientError or ValueError if there is a problem that would affect every caller."""
         if not self.are_checked:
             await self.store("").names(SQS)
         elif not self._secrets:
@@ -97,7 +103,9 @@ class Keys:
                 await self.store(next(iter(self._secrets))).names(SQS)
 
     async def follow(self) -> None:
-        """Take over changes of the file until cancelled. While it is unfit, the last keys hold."""
+        """Reload the file periodically until cancelled. While it is invalid, keep the previous
+        keys.
+        """
         told = ""
         while self._path:
             await asyncio.sleep(LOOK_MS / 1_000)
@@ -111,6 +119,6 @@ class Keys:
                 await self._stores.pop(secret).close()
 
     async def aclose(self) -> None:
-        """End all connections."""
+        """Close all connections."""
         while self._stores:
             await self._stores.popitem()[1].close()

@@ -1,7 +1,8 @@
-"""A message of SQS or SNS, and the record that holds it.
+"""Converts between the messages of SQS or SNS and the records that store them.
 
-The body is the value, the message group the key, and each attribute a header of its name. All else is
-in headers that begin with "aws.", as no attribute may. Any record can be read as a message.
+The body is the record's value, and the message group is its key. Each attribute is a header of the
+same name. Everything else is in headers that begin with "aws.", a prefix that attributes cannot
+have. Any record can be read as a message.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from streamlog.gateways.sqs.protocols import NOT_XML
 from streamlog.model.dead_letter import PREFIX, QUEUE_HEADER, origin_of
 
 ENCODING: Final = "streamlog.encoding"
-"""The attribute that says "base64" of a value that SQS could not carry as it is."""
+"""The attribute that is set to "base64" when a value had to be encoded for SQS to carry it."""
 _SYSTEM: Final = "aws."
 _NAME: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 _RESERVED: Final = (_SYSTEM, "amazon.", PREFIX)
@@ -38,40 +39,40 @@ _TOKEN: Final = re.compile("[!-~]{1,128}")
 
 
 class Attribute(NamedTuple):
-    """Of a message."""
+    """The data type and value of one message attribute."""
 
     type: str
     value: bytes
 
     @property
     def is_binary(self) -> bool:
-        """Else the value is UTF-8."""
+        """Whether the value is binary. Otherwise it is UTF-8."""
         return self.type.startswith("Binary")
 
     @property
     def text(self) -> str:
-        """As requests and answers have it."""
+        """The value as it appears in requests and responses, in base64 if it is binary."""
         return (b64encode(self.value) if self.is_binary else self.value).decode()
 
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What is not known is empty."""
+    """A message of SQS or SNS. Unknown fields are empty."""
 
     body: bytes
     attributes: Mapping[str, Attribute] = field(default_factory=dict)
     group: bytes = b""
     system: Mapping[str, str] = field(default_factory=dict)
-    """MessageId, SentTimestamp, SenderId, MessageDeduplicationId and so on."""
+    """The system attributes, such as MessageId, SentTimestamp and SenderId."""
 
     @property
     def size_bytes(self) -> int:
-        """As AWS counts it."""
+        """The size of the body and the attributes, as AWS counts it."""
         attributes = self.attributes.items()
         return len(self.body) + sum(len(n) + len(a.type) + len(a.value) for n, a in attributes)
 
     def headers(self) -> list[tuple[str, bytes]]:
-        """Of its record."""
+        """Return the headers of the record that stores this message."""
         types = {name: each.type for name, each in self.attributes.items() if each.type != "String"}
         system = {**self.system, "types": json.dumps(types) if types else ""}
         return [
@@ -81,18 +82,18 @@ class Message:
 
 
 class Stored(NamedTuple):
-    """A message as its queue has it."""
+    """A message that was read from a queue, with its id and history."""
 
     message: Message
     id: str
     sent_ms: int
     source: str
-    """The queue that gave it up, if it is a dead letter."""
+    """The queue that the message came from, if it is a dead letter."""
     earlier_receives: int
 
 
 def stored(record: ConsumerRecord, *, is_fifo: bool) -> Stored:
-    """Whoever wrote the record."""
+    """Decode a record as a message, even if a native client wrote it."""
     headers = {name: value for name, value in record.headers if value is not None}
     system = {
         name.removeprefix(_SYSTEM): value.decode(errors="replace")
@@ -120,17 +121,17 @@ def stored(record: ConsumerRecord, *, is_fifo: bool) -> Stored:
 
 
 def derived_id(*parts: object) -> str:
-    """A UUID that is the same for the same parts."""
+    """Return a UUID that depends only on the parts."""
     return str(UUID(bytes=sha256(repr(parts).encode()).digest()[:16], version=4))
 
 
 def sequence_number(offset: int) -> str:
-    """They rise as numbers and as texts."""
+    """Return an offset's SequenceNumber, whose fixed width makes it sort as text too."""
     return str(10**19 + offset)
 
 
 def as_text(value: bytes) -> str | None:
-    """None unless it has only the characters that SQS allows."""
+    """Return the value as text, or None if it is not UTF-8 or has characters that SQS forbids."""
     with suppress(UnicodeDecodeError):
         return None if NOT_XML.search(text := value.decode()) else text
     return None
@@ -211,7 +212,7 @@ def _is_number(text: str) -> bool:
 
 
 def token_of(parameters: Parameters, name: str) -> str:
-    """A MessageGroupId or MessageDeduplicationId; empty if it is absent. Raises AwsError."""
+    """Return a validated MessageGroupId or MessageDeduplicationId, or "". Raises AwsError."""
     if (token := parameters.text(name)) and not _TOKEN.fullmatch(token):
         raise invalid(
             name, token, "It may have 1 to 128 ASCII letters, digits and punctuation marks"
@@ -220,12 +221,12 @@ def token_of(parameters: Parameters, name: str) -> str:
 
 
 def md5_of(body: bytes) -> str:
-    """SDKs compare it with their own."""
+    """Return the MD5 digest of a body, which SDKs compare with their own."""
     return md5(body, usedforsecurity=False).hexdigest()
 
 
 def md5_of_attributes(attributes: Mapping[str, Attribute]) -> str | None:
-    """None without any."""
+    """Return the MD5 digest of attributes in AWS's encoding, or None if there are none."""
 
     def sized(data: bytes) -> bytes:
         return len(data).to_bytes(4) + data

@@ -34,7 +34,7 @@ KEPT: Final = 10
 PER_SECOND_MAX: Final = 500
 REPORT_S: Final = 2.0
 SILENCE_MS: Final = 60_000
-"""A task that has not reported for so long has lost its gateway."""
+"""A task that has not reported for this long is assumed to have lost its gateway."""
 WAIT_S: Final = 0.5
 """The pause while all remaining messages are in flight or wait behind one that is."""
 DURATION_MS_MAX: Final = 36 * 3_600_000
@@ -68,7 +68,7 @@ def _tasks(call: Call, source: Resource) -> dict[str, dict[str, Any]]:
 
 
 class _Move:
-    """One task."""
+    """One running move task."""
 
     def __init__(
         self, call: Call, source: Resource, origins: list[str], task: dict[str, Any], end: int
@@ -161,14 +161,22 @@ class _Move:
             self._task[_MOVED] += len(part)
 
     def _destination(self, received: Received) -> str:
-        """Whoever writes to the queue's topic could name any queue as the origin."""
+        """Return the name of the queue that a message goes to, or "" if there is none.
+
+        The origin must be a real source queue, because any writer to the topic could forge that
+        header.
+        """
         origin = received[1].source.removeprefix(f"{SQS}.")
         given = name_in_arn(SQS, self._task["DestinationArn"])
         return given or (origin if origin in self._origins else "")
 
 
 def _copy(to: Resource, received: Received) -> Message:
-    """A new message. A FIFO queue must not take it for the original, but must know a second copy."""
+    """Return the new message that replaces a moved one.
+
+    For a FIFO queue, its deduplication id differs from the original's, but is the same on every
+    retry.
+    """
     (_, record, _, _), (message, id_, *_) = received
     system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
     if to.is_fifo:

@@ -1,4 +1,7 @@
-"""The parameters of a request, whichever protocol brought them. What does not fit raises AwsError."""
+"""Gives typed access to the parameters of a request, in either protocol.
+
+A parameter of the wrong type or outside its range raises AwsError.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ T = TypeVar("T")
 
 
 class Parameters:
-    """By the names of the JSON protocol. An empty one counts as absent, unless it is a number."""
+    """The parameters of a request, under their names in the JSON protocol.
+
+    An empty parameter counts as absent, unless a number is expected.
+    """
 
     def __init__(self, values: Mapping[str, Any]) -> None:
         self._values = values
@@ -24,17 +30,17 @@ class Parameters:
         return self._values.get(name) is not None
 
     def text(self, name: str) -> str:
-        """Empty if it is absent."""
+        """Return a string parameter, or "" if it is absent."""
         return _text(name, self._get(name, str))
 
     def required(self, name: str) -> str:
-        """A text."""
+        """Return a string parameter that must be present."""
         if not (text := self.text(name)):
             raise missing(name)
         return text
 
     def number(self, name: str, least: int, most: int) -> int | None:
-        """None if it is absent."""
+        """Return an integer parameter within the bounds, or None if it is absent."""
         if (value := self._values.get(name)) is None:
             return None
         if (number := whole_number(value, least, most)) is None:
@@ -42,19 +48,19 @@ class Parameters:
         return number
 
     def texts(self, name: str) -> list[str]:
-        """A list of texts."""
+        """Return a parameter that is a list of strings."""
         return [_text(name, each) for each in self._get(name, list)]
 
     def text_map(self, name: str) -> dict[str, str]:
-        """Texts by their names."""
+        """Return a parameter that maps names to strings."""
         return {_text(name, key): _text(key, each) for key, each in self._get(name, dict).items()}
 
     def structures(self, name: str) -> list[Parameters]:
-        """A list of structures."""
+        """Return a parameter that is a list of structures."""
         return [Parameters(_typed(name, each, dict)) for each in self._get(name, list)]
 
     def structure_map(self, name: str) -> dict[str, Parameters]:
-        """Structures by their names."""
+        """Return a parameter that maps names to structures."""
         given = self._get(name, dict).items()
         return {_text(name, key): Parameters(_typed(key, each, dict)) for key, each in given}
 
@@ -64,13 +70,13 @@ class Parameters:
 
 
 def whole_number(value: object, least: int, most: int) -> int | None:
-    """Of a number or its text; None unless it is within the range."""
+    """Convert an integer or its text. Return None if it is invalid or outside the bounds."""
     is_whole = isinstance(value, str | int) and re.fullmatch("-?[0-9]{1,18}", str(value))
     return number if is_whole and least <= (number := int(str(value))) <= most else None
 
 
 def parse_json(text: str | bytes) -> Any:
-    """None if it is no JSON."""
+    """Parse JSON, or return None if the text is invalid."""
     try:
         return json.loads(text, parse_constant=_refuse)
     except (ValueError, RecursionError):

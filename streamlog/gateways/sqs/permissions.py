@@ -1,4 +1,7 @@
-"""AddPermission and RemovePermission: they edit the attribute Policy, which grants and denies nothing."""
+"""Implements AddPermission and RemovePermission.
+
+They edit the attribute Policy, which is stored but never enforced.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ _TOPIC_ACTIONS: Final = (
 
 
 def default_topic_policy(arn: str) -> dict[str, Any]:
-    """As AWS shows it."""
+    """Return the policy that AWS shows for a new topic."""
     statement = {
         "Sid": "__default_statement_ID",
         "Effect": "Allow",
@@ -41,7 +44,7 @@ def default_topic_policy(arn: str) -> dict[str, Any]:
 
 
 async def _policy(call: Call) -> tuple[Resource, dict[str, Any], bool]:
-    """Without the statement of the request's Label; and whether it had that."""
+    """Return the resource, its policy without the Label's statement, and whether it had one."""
     resource = await (call.queue() if call.service == SQS else call.topic())
     arn, label = call.arn(call.service, resource.name), call.parameters.required("Label")
     usual = {"Version": "2012-10-17", "Id": f"{arn}/SQSDefaultPolicy"}

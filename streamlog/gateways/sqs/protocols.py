@@ -1,7 +1,8 @@
-"""AWS's two protocols: JSON 1.0, and query, whose requests are forms and whose answers are XML.
+"""Decodes and encodes AWS's two protocols, JSON 1.0 and query.
 
-Actions see and return the shapes of the JSON protocol. In a form, SQS writes a list as `Name.1` under
-a singular name, SNS as `Names.member.1`; maps are lists of pairs.
+The query protocol has forms as requests and XML as responses. Actions always receive and return
+the shapes of the JSON protocol. In a form, SQS writes a list as `Name.1` under a singular name, and
+SNS writes it as `Names.member.1`. Maps are lists of pairs.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.parameters import parse_json
 
 Result = Mapping[str, Any]
-"""None stands for an absent member."""
+"""The result of an action. A member whose value is None is omitted from the response."""
 
 FIELDS_MAX: Final = 10_000
 DEPTH_MAX: Final = 10
@@ -34,7 +35,7 @@ _SQS_MAPS: Final = {
     "MessageSystemAttribute": "Name",
     "Tag": "Key",
 }
-"""With what their keys are called."""
+"""The maps of SQS's query protocol, each with the name of its key element."""
 _SQS_LISTS: Final = (
     "ActionName",
     "AttributeName",
@@ -49,11 +50,11 @@ _SQS_ELEMENTS: Final = {
     "Results": "{}ResultEntry",
     "Failed": "BatchResultErrorEntry",
 }
-"""Of the lists whose elements are not called by the singular."""
+"""The element names of those lists whose elements are not named by the list's singular."""
 
 
 class Answer(NamedTuple):
-    """Of HTTP."""
+    """An HTTP response."""
 
     body: bytes
     status: int
@@ -61,14 +62,14 @@ class Answer(NamedTuple):
 
 
 def decode_json(body: bytes) -> dict[str, Any]:
-    """Raises AwsError."""
+    """Decode a request of the JSON protocol. Raises AwsError."""
     if not isinstance(values := parse_json(body or b"{}"), dict):
         raise AwsError("SerializationException", "The body must be a JSON object.")
     return values
 
 
 def decode_form(form: bytes) -> dict[str, Any]:
-    """Raises AwsError."""
+    """Decode a request of the query protocol to the JSON protocol's shape. Raises AwsError."""
     tree: dict[str, Any] = {}
     try:
         fields = parse_qsl(form.decode(), True, errors="strict", max_num_fields=FIELDS_MAX)
@@ -124,7 +125,7 @@ def _pairs(pairs: list[Any]) -> dict[str, Any]:
 
 
 def json_answer(result: Result | AwsError, request_id: str) -> Answer:
-    """Of SQS."""
+    """Encode a result or an error in the JSON protocol, which only SQS uses."""
     headers = {"content-type": "application/x-amz-json-1.0", "x-amzn-requestid": request_id}
     status = 200
     if isinstance(error := result, AwsError):
@@ -140,7 +141,7 @@ def _present(value: Any) -> Any:
 
 
 def xml_answer(result: Result | AwsError, request_id: str, service: str, action: str) -> Answer:
-    """Of any service."""
+    """Encode a result or an error in the query protocol, for any service."""
     content: Result
     if isinstance(result, AwsError):
         error = {"Type": result.fault, "Code": result.code(service), "Message": result.message}

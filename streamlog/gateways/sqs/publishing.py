@@ -37,9 +37,9 @@ from streamlog.gateways.sqs.subscription_labels import Subscription, subscriptio
 from streamlog.gateways.sqs.writer import Sent
 
 ATTRIBUTES_MAX: Final = 200
-"""A record has 255 headers."""
+"""The limit leaves room for system attributes, since a record has at most 255 headers."""
 THREAD_BYTES: Final = 16 << 10
-"""More is filtered off the event loop: each element of an array meets each condition."""
+"""Larger requests are filtered in a thread, since each array element meets each condition."""
 _ID: Final = "MessageDeduplicationId"
 
 
@@ -51,7 +51,10 @@ class _Filtered:
     store: Store
 
     def passes(self, subscription: Subscription) -> bool:
-        """A policy that a native client has made invalid passes nothing."""
+        """Return whether the message passes the subscription's filter policy.
+
+        No message passes a policy that a native client has made invalid.
+        """
         if not (text := subscription.fields.get("FilterPolicy")):
             return True
         try:
@@ -70,7 +73,7 @@ class _Filtered:
 
 
 def _check_type(topic: Resource, given: Parameters) -> None:
-    """What depends on the type of the topic refuses a whole batch."""
+    """Validate the parameters that depend on the topic's type. An error fails the whole batch."""
     if not topic.is_fifo and given.text(_ID):
         why = f"The request includes {_ID} parameter that is not valid for this topic type"
     elif topic.is_fifo and not given.text("MessageGroupId"):

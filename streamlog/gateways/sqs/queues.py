@@ -51,28 +51,28 @@ _SETTINGS: Final = {**_NO_REDRIVE, "breaker.percent": "-1", "max.open": "50000"}
 
 
 def number(queue: Resource, attribute: str) -> int:
-    """As it was set, or by default."""
+    """Return the value of a numeric attribute, or its default if it is not set."""
     return int(queue.attribute(attribute) or _DEFAULTS[attribute])
 
 
 def config_of(queue: Resource) -> QueueConfig:
-    """Its settings in the cluster."""
+    """Return the queue's settings in the cluster."""
     return QueueConfig.from_overrides(queue.description.settings)
 
 
 async def source_names(call: Call, queue: Resource) -> list[str]:
-    """Of the queues whose dead-letter queue it is."""
+    """Return the names of the queues that use this queue as their dead-letter queue."""
     every = await call.store.all(SQS)
     return [each.name for each in every if config_of(each).dead_letter_topic == queue.stored_name]
 
 
 def waiting(queue: Resource) -> int:
-    """About how many messages can be received."""
+    """Return the approximate number of messages that can be received."""
     return queue.description.ready + queue.description.unread
 
 
 def _attributes(call: Call, queue: Resource) -> dict[str, str]:
-    """Those that can be set."""
+    """Return the current values of the attributes that can be set."""
     config = config_of(queue)
     found = {**_DEFAULTS, **(_FIFO_DEFAULTS if queue.is_fifo else {}), **queue.labels(ATTRIBUTE)}
     found["VisibilityTimeout"] = str(config.lease_ms // 1_000)
@@ -87,7 +87,7 @@ def _redrive_policy(call: Call, target: str, count: int) -> str:
 
 
 async def _given(call: Call, name: str) -> dict[str, str]:
-    """The request's attributes for the queue of this name, in the form of `_attributes`."""
+    """Validate the request's attributes for a queue, and return them in the form of `_attributes`."""
     is_fifo = name.endswith(".fifo")
     rules = attributes.FIFO_QUEUE if is_fifo else attributes.QUEUE
     given = attributes.checked(rules, call.parameters.text_map("Attributes"), SQS)
@@ -131,7 +131,7 @@ def _allows(target: Resource, source: str) -> bool:
 
 
 def _stored(given: Mapping[str, str]) -> tuple[Labels, dict[str, str]]:
-    """Labels and settings."""
+    """Convert attributes to the labels and the queue settings that store them."""
     labels, settings = dict[str, str | None](), {}
     for name, value in given.items():
         if name == "VisibilityTimeout":
@@ -223,7 +223,7 @@ async def _get_queue_attributes(call: Call) -> Result:
     if {"All", _DELAYED} & {*names}:
         try:
             found[_DELAYED] = str(told.delayed + early + await call.store.delayed(queue))
-        except PermissionDenied:  # It takes READ on the topic, which a sender has not.
+        except PermissionDenied:  # This needs READ on the topic, which a sender may lack.
             if _DELAYED in names:
                 raise
     return {"Attributes": {k: v for k, v in found.items() if {"All", k} & {*names}} or None}

@@ -1,6 +1,7 @@
-"""SQS: ReceiveMessage, and what is done with its receipt handles.
+"""Implements ReceiveMessage, and the SQS actions that take its receipt handles.
 
-A handle is base64 of a CRC-32, the time of the receive in Unix milliseconds (8 bytes), and the queue's
+A handle is base64 of a CRC-32, the time of the receive in Unix milliseconds (8 bytes), and the
+queue's
 receipt. The checksum covers the queue's name too, so that a handle of another queue is refused.
 """
 
@@ -37,10 +38,10 @@ from streamlog.gateways.sqs.resources import ACCOUNT, SQS, Resource, now_ms, sto
 from streamlog.gateways.sqs.store import CACHE_S, Store
 
 EXPIRED_S: Final = 1.0
-"""So long beyond its wait a receive goes on while it finds only expired messages."""
+"""How long a receive continues past its wait time while it finds only expired messages."""
 SWEEP_MESSAGES: Final = 500
 SWEEP_LEASE_MS: Final = 10_000
-"""Behind an expired message so many are looked at, and the others of them given back."""
+"""After an expired message, a sweep leases this many, drops the expired and releases the rest."""
 INSPECTION_LEASE_MS: Final = 10_000
 """The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
 
@@ -93,10 +94,10 @@ async def _keep_due(
 async def _unexpired(
     store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
 ) -> list[Received]:
-    """Messages older than the retention period are dropped: the topic may keep them a while longer."""
+    """Receive messages, and drop those older than the retention period that the topic still has."""
 
     async def take(count: int, wait_ms: int, lease_ms: int) -> tuple[list[Received], bool]:
-        """And whether there were only others."""
+        """Return the unexpired messages of one receive, and whether it got only expired ones."""
         deliveries = await store.receive(name, count, wait_ms, lease_ms)
         oldest_ms = now_ms() - number(queue, "MessageRetentionPeriod") * 1_000
         found = [(each, stored(each.record, is_fifo=queue.is_fifo)) for each in deliveries]
@@ -124,7 +125,7 @@ async def _receive_message(call: Call) -> Result:
     token_of(given, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
     system = {*given.texts("AttributeNames"), *given.texts("MessageSystemAttributeNames")}
     wanted = {*given.texts("MessageAttributeNames")}
-    # A poll whose caller has left would take the next message, and hide it for nobody.
+    # Cancel the poll if its caller disconnects. It would otherwise lease a message that nobody gets.
     polling = asyncio.create_task(receive(call.store, queue, count, wait_s, lease_s * 1_000))
     waits = [polling, *(asyncio.ensure_future(each()) for each in call.interruptions)]
     try:
@@ -139,6 +140,7 @@ async def _receive_message(call: Call) -> Result:
 def _told(
     call: Call, queue: Resource, received: Received, system: set[str], wanted: set[str]
 ) -> Result:
+    """Return a received message as ReceiveMessage reports it, with the requested attributes."""
     delivery, (message, id_, sent_ms, source, earlier_receives) = received
     prefixes = tuple(each[:-2] for each in wanted if each.endswith(".*"))
     attributes = {
@@ -184,7 +186,7 @@ def _handle(queue: str, content: bytes) -> str:
 
 
 def _receipt(queue: str, given: Parameters) -> tuple[bytes, int]:
-    """And when it was received."""
+    """Decode the ReceiptHandle, and return the queue's receipt and the time of the receive."""
     handle = given.required("ReceiptHandle")
     with suppress(ValueError):
         if _handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
@@ -210,7 +212,7 @@ async def _queue_of_handles(call: Call) -> str:
 
 
 async def _delete(call: Call, queue: str, receipts: Sequence[tuple[bytes, int]]) -> list[Result]:
-    """As at AWS, a handle that is not the newest is taken, and deletes nothing."""
+    """Delete messages. As at AWS, an outdated handle is accepted, but deletes nothing."""
     return [{} for _ in await call.store.receipts.ack(queue, [r for r, _ in receipts])]
 
 

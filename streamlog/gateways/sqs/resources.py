@@ -1,7 +1,7 @@
-"""Queues of SQS and topics of SNS: their names here and in the cluster, and what labels hold.
+"""Maps the names of SQS queues and SNS topics to the cluster, and reads their labels.
 
-Each is a queue and a topic of one name, "sqs.NAME" or "sns.NAME". The queue of an SNS topic takes no
-message: it is there for its labels.
+Each is stored as a queue and a topic with the same name, "sqs.NAME" or "sns.NAME". The queue of an
+SNS topic receives no messages, and exists only to hold the labels.
 """
 
 from __future__ import annotations
@@ -30,30 +30,30 @@ _GUARD: Final = (HeaderCondition("subscriptions-have-owners"),)
 _NAME_MAX: Final = {SQS: 80, SNS: 256}
 
 Labels = Mapping[str, str | None]
-"""A change: None removes one."""
+"""A change of labels, in which None removes a label."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """As it was described."""
+    """An SQS queue or an SNS topic, as the cluster described it at one moment."""
 
     description: QueueDescription
     described_s: float = 0.0
-    """When the description was asked for, by the monotonic clock."""
+    """The time at which the description was requested, by the monotonic clock."""
 
     @property
     def stored_name(self) -> str:
-        """Of its queue and its topic."""
+        """The name of its queue and its topic in the cluster."""
         return self.description.name
 
     @property
     def name(self) -> str:
-        """As AWS's clients know it."""
+        """The name that AWS clients use."""
         return self.description.labels.get(NAME) or self.stored_name.partition(".")[2]
 
     @property
     def is_fifo(self) -> bool:
-        """Its name says so."""
+        """Whether it is a FIFO queue or topic."""
         return self.name.endswith(".fifo")
 
     @property
@@ -62,12 +62,12 @@ class Resource:
         return whole_number(self.attribute("DelaySeconds"), 0, 86_400) or 0
 
     def labels(self, prefix: str) -> dict[str, str]:
-        """Those with a prefix, without it."""
+        """Return the labels that begin with a prefix, with the prefix removed."""
         labels = self.description.labels.items()
         return {key[len(prefix) :]: value for key, value in labels if key.startswith(prefix)}
 
     def attribute(self, name: str) -> str:
-        """Empty unless it was set."""
+        """Return the value of an attribute, or "" if it is not set."""
         return self.description.labels.get(ATTRIBUTE + name, "")
 
 
@@ -87,28 +87,28 @@ def guards_subscriptions(topic: Resource) -> bool:
 
 
 def is_name(service: str, name: str) -> bool:
-    """AWS allows it."""
+    """Return whether AWS allows this name for a queue or topic of the service."""
     return len(name) <= _NAME_MAX[service] and bool(re.fullmatch(r"[A-Za-z0-9_-]+(\.fifo)?", name))
 
 
 def stored_name(service: str, name: str) -> str:
-    """One that is too long for a queue ends in a hash."""
+    """Return the name in the cluster. A name that is too long is cut, and ends in a hash."""
     if len(whole := f"{service}.{name}") < STORED_NAME_MAX:
         return whole
     return f"{whole[: STORED_NAME_MAX - 33]}.{sha256(name.encode()).hexdigest()[:32]}"
 
 
 def name_in_arn(service: str, arn: object) -> str:
-    """Empty unless it is an ARN of that service. Region and account do not matter."""
+    """Return the name in an ARN of the service, or "". The region and account are ignored."""
     found = re.fullmatch(f"arn:[a-z-]+:{service}:[^:]*:[^:]*:(.+)", str(arn))
     return found[1] if found and is_name(service, found[1]) else ""
 
 
 def now_ms() -> int:
-    """Unix time."""
+    """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 def prefixed(prefix: str, values: Labels) -> dict[str, str | None]:
-    """As labels."""
+    """Return the values as labels whose keys begin with the prefix."""
     return {prefix + key: value for key, value in values.items()}

@@ -1,4 +1,4 @@
-"""SQS: SendMessage and its batch."""
+"""Implements SendMessage and SendMessageBatch of SQS."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ Delayed = tuple[Message, int | None]
 
 
 def _check_type(queue: Resource, given: Parameters) -> None:
-    """What depends on the type of the queue refuses a whole batch."""
+    """Validate the parameters that depend on the queue's type. An error fails the whole batch."""
     deduplication_id = given.text("MessageDeduplicationId")
     if not queue.is_fifo:
         if deduplication_id:

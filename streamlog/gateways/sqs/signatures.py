@@ -1,4 +1,4 @@
-"""AWS Signature Version 4 in the header Authorization. Functions raise AwsError."""
+"""Parses and verifies AWS Signature Version 4 in the Authorization header."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _AUTHORIZATION: Final = re.compile(
 
 
 class Signature(NamedTuple):
-    """What a request says of itself."""
+    """The fields of an Authorization header. They are only claims until `verify` has passed."""
 
     key_id: str
     date: str
@@ -32,7 +32,7 @@ class Signature(NamedTuple):
 
 
 class Signed(NamedTuple):
-    """A request as it came; names of headers are in lower case."""
+    """The parts of a request that a signature covers, as received. Header names are in lower case."""
 
     method: str
     path: bytes
@@ -42,13 +42,13 @@ class Signed(NamedTuple):
 
 
 def parse(authorization: str) -> Signature | None:
-    """None unless the header is one of this version."""
+    """Parse an Authorization header, or return None if it is not a Version 4 signature."""
     found = _AUTHORIZATION.fullmatch(authorization)
     return Signature(*found.groups()) if found else None
 
 
 def verify(signature: Signature, request: Signed, secret: str, now_s: float) -> None:
-    """The signature covers all that says what is to be done, and is recent."""
+    """Raise AwsError unless the signature is correct, is recent, and covers the required headers."""
     values: dict[str, list[bytes]] = {}
     for name, value in request.headers:
         values.setdefault(name.decode("latin-1"), []).append(b" ".join(value.split()))

@@ -1,4 +1,4 @@
-"""The cluster, as one key may use it: its queues, its permissions, its `writer` and its `reader`.
+"""Gives actions access to the cluster's queues and topics, with the permissions of one API key.
 
 Methods raise ClientError.
 """
@@ -42,7 +42,7 @@ CACHE_S: Final = 1.0
 CACHED_MAX: Final = 4_096
 FILTERS_MAX: Final = 1_024
 POLLS_MAX: Final = 900
-"""Of one client. A connection carries 1,000 calls at a time, and further ones would wait."""
+"""The most long polls per client. A connection carries 1,000 calls, and further ones wait."""
 REFUSED_KEY_S: Final = 60.0
 """The gateway does not use a refused key on its own for this long."""
 _CHANGING: Final = "changing_ms"
@@ -57,7 +57,7 @@ T = TypeVar("T")
 
 
 class Store:
-    """With clients of its own, which `connect` makes."""
+    """The cluster as one API key sees it. A store has its own clients, which `connect` creates."""
 
     def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
         self._secret = secret
@@ -73,12 +73,12 @@ class Store:
         self._connect, self._client = connect, (client := connect())
         self._admin, self.receipts = client.admin(), Receipts(client)
         self._polls: dict[Client, int] = {}
-        """How many each has open."""
+        """The number of long polls in progress on each client."""
         self.writer, self.reader = Writer(client), Reader(client, self._admin)
         self._cached: dict[str, Resource] = {}
 
     async def close(self) -> None:
-        """What is not stored by now has nobody who waits for it."""
+        """Close the clients without waiting, because no caller is waiting for unsent messages."""
         for each in (self._client, *self._polls):
             with suppress(ClientError):
                 await each.close(0)
@@ -135,7 +135,11 @@ class Store:
         return is_allowed
 
     async def find(self, service: str, name: str, *, cached: bool = False) -> Resource | None:
-        """If `cached`, it may be as it was CACHE_S ago, unless this store has changed it since."""
+        """Return the queue or topic with this AWS name, or None if there is none.
+
+        With `cached`, the result may be up to CACHE_S old, but it reflects this store's own
+        changes.
+        """
         if not is_name(service, name):
             return None
         key = stored_name(service, name)
@@ -160,11 +164,11 @@ class Store:
         return resource
 
     def _changed(self) -> None:
-        """Descriptions that are on their way go to the old dictionary."""
+        """Replace the cache, so that descriptions in flight are stored in the discarded one."""
         self._cached = {}
 
     async def names(self, service: str, prefix: str = "") -> list[str]:
-        """Sorted."""
+        """Return the sorted names of the service's queues or topics that begin with the prefix."""
         names = []
         for each in await self._admin.list_queues(f"{service}."):
             is_cut = len(each.name) == STORED_NAME_MAX
@@ -174,7 +178,7 @@ class Store:
         return sorted(names)
 
     async def all(self, service: str) -> list[Resource]:
-        """Sorted by name."""
+        """Return all queues or topics of the service, sorted by name."""
         names, found = await self.names(service), list[Resource]()
         for first in range(0, len(names), CALLS_AT_ONCE):
             calls = (self.find(service, name) for name in names[first : first + CALLS_AT_ONCE])
@@ -184,7 +188,7 @@ class Store:
     async def create(
         self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: Labels
     ) -> bool:
-        """A topic and the queue on it; False when another call was faster."""
+        """Create a topic and its queue. Return False if another call created the queue first."""
         name, config = binding.topic, {**_TOPIC, **_retention(retention_s)}
         try:
             # One partition, within which ids are unique and offsets rise.
@@ -206,7 +210,7 @@ class Store:
     async def alter(
         self, resource: Resource, labels: Labels, settings: Mapping[str, str] | None = None
     ) -> None:
-        """In one step, which leaves all other labels as they are."""
+        """Change labels and settings atomically, and leave all other labels unchanged."""
         removed = [key for key, value in labels.items() if value is None]
         try:
             await self._admin.alter_queue(
@@ -232,11 +236,11 @@ class Store:
         }
 
     async def retain(self, resource: Resource, retention_s: int) -> None:
-        """Let its topic keep records for so long."""
+        """Set the retention time of the resource's topic."""
         await self._admin.alter_topic(resource.stored_name, config=_retention(retention_s))
 
     async def delete(self, resource: Resource) -> None:
-        """The queue goes last, so that a call that failed halfway can be repeated."""
+        """Delete the topic and then the queue, so that a call that fails halfway can be repeated."""
         try:
             with suppress(TopicUnknown):
                 await self._admin.delete_topic(resource.stored_name)
@@ -246,10 +250,10 @@ class Store:
             self._changed()
 
     async def purge(self, queue: Resource) -> None:
-        """Delayed messages, too: as many as there are now."""
+        """Drop the queue's messages, and cancel as many delayed messages as it has now."""
         name = queue.stored_name
         delayed = await self.delayed(queue)
-        await self._admin.purge_queue(name)  # Who may not, cancels nothing either.
+        await self._admin.purge_queue(name)  # Without this permission, nothing is cancelled.
         for _ in range(0, delayed, CALLS_AT_ONCE):
             page = await self._client.list_scheduled(name, limit=CALLS_AT_ONCE)
             await asyncio.gather(
@@ -259,11 +263,14 @@ class Store:
             await self._admin.purge_queue(name)
 
     async def delayed(self, queue: Resource) -> int:
-        """How many messages are."""
+        """Return the number of messages that are scheduled for the queue."""
         return (await self._client.list_scheduled(queue.stored_name, limit=0)).total
 
     async def receive(self, queue: str, count: int, wait_ms: int, lease_ms: int) -> list[Delivery]:
-        """Polls have connections of their own, so they never hold up the send that they wait for."""
+        """Lease messages from a queue.
+
+        Long polls use separate connections, so they never block the send that they are waiting for.
+        """
         polls = self._polls
         client = next((each for each in polls if polls[each] < POLLS_MAX), None) or self._connect()
         polls[client] = polls.get(client, 0) + 1
@@ -274,7 +281,10 @@ class Store:
 
 
 def _retention(retention_s: int) -> dict[str, int]:
-    """Space comes back a segment at a time."""
+    """Return the topic settings for a retention time.
+
+    Segments span a quarter of that time, because space is freed one segment at a time.
+    """
     return {"retention.ms": retention_s * 1_000, "segment.ms": retention_s * 250}
 
 

@@ -35,7 +35,7 @@ _NAMES: Final = (
 
 
 def _attributes(topic: Resource) -> dict[str, str]:
-    """Those that can be set."""
+    """Return the current values of the attributes that can be set."""
     fifo = {"FifoTopic": "true", "ContentBasedDeduplication": "false"} if topic.is_fifo else {}
     return {"DisplayName": "", **fifo, **topic.labels(ATTRIBUTE)}
 

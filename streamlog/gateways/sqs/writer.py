@@ -20,7 +20,7 @@ _DAY_MS: Final = 86_400_000
 
 
 class Sent(NamedTuple):
-    """Where a message is stored."""
+    """The id and position of a stored message."""
 
     id: str
     sequence_number: str | None
@@ -28,7 +28,7 @@ class Sent(NamedTuple):
 
 
 class Writer:
-    """Returns errors instead of raising them, because each message of a batch has its own outcome."""
+    """Stores messages. It returns errors, because each message of a batch has its own outcome."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -67,7 +67,7 @@ class Writer:
         return Sent(id_, None, await self._produce(to, message, None))
 
     async def _send_fifo(self, to: Resource, messages: list[Message]) -> list[Sent | ClientError]:
-        """A repeated message gets the MessageId of the first one, so that id is derived."""
+        """Store messages in order. MessageIds are derived, so a duplicate gets the original's id."""
 
         async def send(message: Message, earlier: int | ClientError | None) -> Sent:
             if isinstance(earlier, ClientError):

@@ -167,8 +167,8 @@ def _parse_host(host: str) -> str:
         if _DNS_NAME.fullmatch(host):
             return host.lower()
     raise CommandFailed(
-        f"--node: {host!r} is not a DNS name (in ASCII) or IP address that a node is reached by;"
-        " give the hosts that it advertises, without ports",
+        f"--node: {host!r} is not a DNS name (in ASCII) or a reachable IP address; give "
+        "the hosts that the node advertises, without ports",
         EXIT_USAGE,
     )
 

@@ -21,7 +21,7 @@ async def confirm(question: str, *, yes: bool) -> None:
         return
     if not sys.stdin.isatty():
         raise CommandFailed(
-            f"{question} Without a terminal to ask at, this needs --yes", EXIT_USAGE
+            f"{question} There is no terminal to confirm at, so this needs --yes", EXIT_USAGE
         )
     if (await answer_to(f"{question} [y/N]")).lower() not in {"y", "yes"}:
         raise typer.Abort

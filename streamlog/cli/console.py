@@ -96,7 +96,9 @@ def console(
         raise CommandFailed(lacking)
     endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
     if wrong := [name for name in allow_host or () if ":" in name or "/" in name]:
-        raise CommandFailed(f"--allow-host {wrong[0]!r} is more than a host's name", EXIT_USAGE)
+        raise CommandFailed(
+            f"--allow-host {wrong[0]!r} must be a host name without a port or path", EXIT_USAGE
+        )
     target = resolve_target(bootstrap, profile, os.environ)
     if target.note:
         typer.echo(f"note: {target.note}", err=True)

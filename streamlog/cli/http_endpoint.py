@@ -44,7 +44,7 @@ class Endpoint(NamedTuple):
             return cls(*address)
         if not (cert_file and key_file):
             raise CommandFailed(
-                "--https-cert-file and --https-key-file belong together", EXIT_USAGE
+                "--https-cert-file and --https-key-file must be given together", EXIT_USAGE
             )
         try:
             read_file("--https-cert-file", cert_file)
@@ -66,9 +66,7 @@ class Endpoint(NamedTuple):
         except OSError as error:
             why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
             how = "choose another address with --bind"
-            raise CommandFailed(
-                f"can not listen at {self.host}:{self.port}: {why}; {how}"
-            ) from None
+            raise CommandFailed(f"cannot listen at {self.host}:{self.port}: {why}; {how}") from None
         # Connections inherit it. Without it each answer would wait 40 ms between its head and its body.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return listener

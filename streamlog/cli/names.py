@@ -10,7 +10,7 @@ from streamlog.model.text import nearest
 if TYPE_CHECKING:
     from streamlog.cli.target import Target
 
-NO_TOPICS: Final = "there are no topics; make it with 'streamlog topic create {}'"
+NO_TOPICS: Final = "there are no topics; create it with 'streamlog topic create {}'"
 NO_GROUPS: Final = "there are no groups: one is made by its first member or its first commit"
 NO_QUEUES: Final = "there are no queues; make one with 'streamlog queue create {} --topic TOPIC'"
 
@@ -45,5 +45,5 @@ def hint(kind: str, name: str, known: Sequence[str]) -> str:
         return f"did you mean {' or '.join(map(repr, near))}?"
     none = {"topic": NO_TOPICS, "group": NO_GROUPS, "queue": NO_QUEUES}
     if known or kind not in none:
-        return f"'streamlog {kind} list' shows those that there are"
+        return f"'streamlog {kind} list' shows the existing ones"
     return none[kind].format(name)

@@ -66,7 +66,9 @@ def _numbers(text: str, tail: str) -> tuple[int, ...]:
 
 
 def _no_choice(text: str) -> CommandFailed:
-    return CommandFailed(f"--topic {text!r} is none of TOPIC, TOPIC:0,3 and TOPIC:0-7", EXIT_USAGE)
+    return CommandFailed(
+        f"--topic {text!r} is not valid; use TOPIC, TOPIC:0,3 or TOPIC:0-7", EXIT_USAGE
+    )
 
 
 async def pairs_of(admin: Admin, choices: Iterable[TopicChoice]) -> list[Pair]:

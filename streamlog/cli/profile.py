@@ -149,7 +149,7 @@ def delete(name: Name, yes: Yes = False, output: OutputOption = Output.TABLE) ->
     """Delete a profile. The cluster is not affected."""
     known = profiles.load(_path())
     rest = known.without(name)
-    asyncio.run(confirm(f"forget the profile {name} ({known.bootstraps[name]})?", yes=yes))
+    asyncio.run(confirm(f"delete the profile {name} ({known.bootstraps[name]})?", yes=yes))
     profiles.save(_path(), rest)
     current = ", the current profile" if known.current == name else ""
     say(f"deleted {name}{current}", _row(known, name), output)

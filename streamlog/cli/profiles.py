@@ -53,9 +53,9 @@ class Profiles:
         if near:
             hint = f"did you mean {' or '.join(map(repr, near))}?"
         elif self.bootstraps:
-            hint = f"there are {', '.join(sorted(self.bootstraps))}"
+            hint = f"the profiles are {', '.join(sorted(self.bootstraps))}"
         else:
-            hint = "make it with 'streamlog profile create'"
+            hint = "create it with 'streamlog profile create'"
         raise CommandFailed(f"there is no profile {name!r}; {hint}", EXIT_USAGE)
 
     def with_profile(
@@ -174,7 +174,7 @@ def _security_of(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, s
         if key == "tls":
             texts[key] = str(value).lower()
         elif not isinstance(value, str):
-            raise CommandFailed(f"{where} must be a text in quotes", EXIT_USAGE)
+            raise CommandFailed(f"{where} must be a quoted string", EXIT_USAGE)
         else:
             is_path = key.endswith("_file") and not value.startswith("~")
             texts[key] = str(path.parent / value) if is_path else value
@@ -215,7 +215,7 @@ def save(path: Path, profiles: Profiles) -> None:
             Path(temporary).unlink(missing_ok=True)
             raise
     except OSError as error:
-        raise CommandFailed(f"can not write the profiles in {path}: {error.strerror}") from error
+        raise CommandFailed(f"cannot write the profiles in {path}: {error.strerror}") from error
 
 
 def _quoted(text: str) -> str:

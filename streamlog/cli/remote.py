@@ -218,14 +218,14 @@ def _told(error: ClientError, target: Target) -> CommandFailed:
 
     if error.reason == Reason.LEADER_NOT_AVAILABLE.name:
         return CommandFailed(
-            f"{error}, for {PATIENCE_MS // 1_000} s; a majority of a partition's nodes must run"
-            " ('streamlog cluster partitions --leaderless' names them, 'streamlog cluster status'"
-            " those that are down)"
+            f"{error}, for {PATIENCE_MS // 1_000} s; a majority of a partition's nodes "
+            "must be running ('streamlog cluster partitions --leaderless' lists the "
+            "partitions, and 'streamlog cluster status' shows which nodes are down)"
         )
     if error.reason == Reason.AUTHENTICATION_REQUIRED.name:
         return CommandFailed(
-            f"{error.reason}: the cluster at {target.bootstrap} wants a login; give --user and"
-            " --password-file, or --token-file, or a profile that has them"
+            f"{error.reason}: the cluster at {target.bootstrap} requires a login; give "
+            "--user and --password-file, or --token-file, or a profile that has them"
         )
     if isinstance(error, TlsFailed):
         return CommandFailed(security.with_flags(str(error)))
@@ -233,8 +233,9 @@ def _told(error: ClientError, target: Target) -> CommandFailed:
         return CommandFailed(str(error))
     if error.code == DEADLINE_EXCEEDED:
         return CommandFailed(
-            f"the cluster did not answer within {PATIENCE_MS // 1_000} s; a majority of its "
-            "nodes must run ('streamlog cluster status'). What was asked for may still happen."
+            f"the cluster did not answer within {PATIENCE_MS // 1_000} s; a majority of "
+            "its nodes must be running ('streamlog cluster status'). The request may "
+            "still take effect."
         )
     return _unreachable(target, str(error))
 

@@ -134,7 +134,7 @@ def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[st
         addresses = parse_addresses(text, source)
         note = ""
         if profile is not None:
-            note = f"{source} goes before --profile {profile}"
+            note = f"{source} overrides the addresses of --profile {profile}"
         elif chosen is not None and bootstrap is None:
             note = f"{source} overrides the addresses of {PROFILE_VARIABLE}={chosen}"
         known = profiles.Profiles()

@@ -16,7 +16,7 @@ import pytest
 from tests.support.processes.cli_shell import TIMEOUT_S, Shell, dev
 from tests.support.processes.node_processes import free_addresses, until
 
-STOPPED = b"interrupted: 2 records are stored, --from-line 3 goes on\n"
+STOPPED = b"interrupted: 2 records are stored; resume with --from-line 3\n"
 ENDLESSLY_PATIENT = (
     "from streamlog.cli import main, remote; remote.PATIENCE_MS = 3_600_000; main.main()"
 )
@@ -274,7 +274,7 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
     broken.write_bytes(content)
     verified = shell.run("log", "verify", str(healthy), str(broken), "-o", "json")
     assert verified.returncode == 1
-    assert verified.stderr.startswith("error: 1 of 2 findings is damage")
+    assert verified.stderr.startswith("error: 1 of 2 findings reports damage")
     verdicts = {row["file"]: row["verdict"] for row in json.loads(verified.stdout)["files"]}
     assert verdicts == {str(healthy): "ok", str(broken): "damaged"}
     dumped_broken = shell.run("log", "dump", str(broken))
@@ -337,12 +337,16 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("node maintenance 3 maybe", 2, "'maybe' is not one of 'on', 'off'"),
         ("node remove 3 --yes", 1, "node 3 is a controller: name other controllers first"),
         ("node remove 3", 1, "'streamlog cluster controllers NODE ...' names other controllers"),
-        ("node replace 3 --with 3 --yes", 2, "node 3 can not replace itself"),
+        ("node replace 3 --with 3 --yes", 2, "node 3 cannot replace itself"),
         ("node replace 3 --with 4 --yes", 1, "start it with an empty data directory: streamlog"),
         ("node replace 9 --with 1 --yes", 1, "there is no node 9"),
         ("node restart-check 9", 1, "there is no node 9"),
         ("partition move", 2, "give TOPIC/PARTITION:NODE,NODE,..., or --file"),
-        ("partition move numbers/0", 2, "is not TOPIC/PARTITION:NODE,NODE,..., as rides/0:1,2,3"),
+        (
+            "partition move numbers/0",
+            2,
+            "is not TOPIC/PARTITION:NODE,NODE,..., such as rides/0:1,2,3",
+        ),
         ("partition move numbers/7:1,2", 1, "topic 'numbers' has no partition 7: 0 to 2"),
         ("partition move number/0:1,2", 1, "did you mean 'numbers'?"),
         ("partition move numbers/0:1,1", 1, "1 to 7 different ones are needed"),
@@ -352,7 +356,7 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("topic alter numbers -r 4", 1, "replication factor 4 is out of range: 1 to 3"),
         ("topic alter numbers", 2, "give --set KEY=VALUE, --unset KEY or --replication-factor N"),
         ("cluster controllers 1 1 2", 2, "a node is named twice"),
-        ("cluster controllers 1 9", 1, "a node takes part once it was started with"),
+        ("cluster controllers 1 9", 1, "start the node with the cluster's"),
         ("cluster rebalance --moves 0", 2, "'0' is not a whole number, 1 to 1000"),
         ("log dump /nowhere", 2, "/nowhere: No such file or directory"),
         (

@@ -88,11 +88,11 @@ def test_slips_change_nothing(desk, monkeypatch):
         "alter @": "nothing to change",
         "alter @ --set lease=1": "did you mean lease.ms",
         "alter @ --set order=key --unset order": "both",
-        "alter @ --set order=key --key a": "need the --topic",
-        "alter @ -t @ --header n>=3": "no condition",
-        "alter @ -t @ --header n~=3": "no condition",
+        "alter @ --set order=key --key a": "need --topic",
+        "alter @ -t @ --header n>=3": "not a valid condition",
+        "alter @ -t @ --header n~=3": "not a valid condition",
         "alter @ --unbind @": "needs --yes",
-        "alter @ --unbind @ -y": "would read nothing",
+        "alter @ --unbind @ -y": "would have no topics left",
         "alter @ --unbind other -y": "reads @, not 'other'",
     }.items():
         desk.refuses(line, words)

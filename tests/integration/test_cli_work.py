@@ -235,7 +235,7 @@ def test_records_that_retention_deletes_at_once(shell: Shell) -> None:
     shell.ok("topic", "create", "history", "--config", "retention.ms=30d")
     for place, told in (
         ("-29d", []),
-        ("-31d", ["are older than the topic keeps any (retention.ms is 30d)."]),
+        ("-31d", ["are older than the topic's retention (retention.ms is 30d)."]),
         ("@1767225600", ["have timestamps like 1767225600: are those seconds, not milliseconds?"]),
     ):
         done = shell.run("produce", "history", "--timestamp", place, stdin="x\n")
@@ -272,7 +272,7 @@ def test_a_node_that_does_not_come_back(tmp_path: Path) -> None:
             producer.communicate()
     assert "not acknowledged" in told
     assert "the first, of line 3: " in told
-    assert told.endswith("; 2 records are stored, --from-line 3 goes on\n")
+    assert told.endswith("; 2 records are stored; resume with --from-line 3\n")
 
 
 def test_a_line_that_is_no_record(shell: Shell) -> None:
@@ -281,8 +281,8 @@ def test_a_line_that_is_no_record(shell: Shell) -> None:
     done = shell.run("produce", "broken", "-f", r"%k\t%v\n", stdin="a\t1\nb\t2\nplain\nc\t3\n")
     assert done.returncode == 1
     assert done.stderr == (
-        "error: line 3 is no record: it does not look like '%k\\\\t%v\\\\n'; 2 records are stored,"
-        " --from-line 3 goes on\n"
+        "error: line 3 is not a valid record: it does not look like '%k\\\\t%v\\\\n';"
+        " 2 records are stored; resume with --from-line 3\n"
     )
     assert shell.ok("consume", "broken", "--from", "start", "-e") == "1\n2\n"
     repaired = "a\t1\nb\t2\nplain\t\nc\t3\n"
@@ -402,7 +402,7 @@ def test_who_is_terminated_tells_what_is_stored(shell: Shell) -> None:
     process.terminate()
     assert process.wait(TIMEOUT_S) == 143  # its input is open to the end
     assert process.stderr is not None
-    assert process.stderr.read() == b"interrupted: 1 record is stored, --from-line 2 goes on\n"
+    assert process.stderr.read() == b"interrupted: 1 record is stored; resume with --from-line 2\n"
     process.communicate()
 
 
@@ -414,7 +414,7 @@ def test_a_report_that_nobody_reads_ends_the_command(shell: Shell) -> None:
     )
     assert (code, printed.count("\n")) == (141, 1)
     told = re.search(
-        r"^interrupted: (\d+) records are stored, --from-line (\d+) goes on\n\Z",
+        r"^interrupted: (\d+) records are stored; resume with --from-line (\d+)\n\Z",
         errors,
         re.MULTILINE,
     )
@@ -652,7 +652,7 @@ def test_profiles_reach_the_cluster(shell: Shell) -> None:
         shell.environment["STREAMLOG_BOOTSTRAP"] = address
     noted = shell.run("topic", "list", "--profile", "away")
     assert noted.returncode == 0
-    assert noted.stderr == "note: STREAMLOG_BOOTSTRAP goes before --profile away\n"
+    assert noted.stderr == "note: STREAMLOG_BOOTSTRAP overrides the addresses of --profile away\n"
 
 
 def completed(shell: Shell, words: str, **environment: str) -> list[str]:
@@ -701,7 +701,7 @@ def test_what_a_terminal_is_told(shell: Shell) -> None:
     assert "each line becomes a record; Ctrl-D ends the input" in shown
     assert "2 records are stored: 6 B in" in shown
     code, shown = at_a_terminal(shell, "consume", "typed", "--exit")
-    assert (code, "no records there" in shown) == (0, True)
+    assert (code, "no records in that range" in shown) == (0, True)
     code, shown = at_a_terminal(shell, "bench", "produce", "-t", "typed", "--seconds", "2")
     assert code == 0
     assert " records/s" in shown.partition("measure")[0]
@@ -712,7 +712,7 @@ def test_what_a_terminal_is_told(shell: Shell) -> None:
     ("line", "code", "words"),
     [
         ("consume typed -f %z", 2, "%z is unknown; known are %t topic, %p partition"),
-        ("consume typed -f %v -o json", 2, "--format is for -o text, not for -o json"),
+        ("consume typed -f %v -o json", 2, "--format works with -o text, not with -o json"),
         ("consume typed --from 9:3", 2, "ends before it begins"),
         ("consume", 2, "Missing argument 'TOPIC...'"),
         ("produce typed -f %z", 2, "%z is unknown; known are %k key"),
@@ -720,7 +720,7 @@ def test_what_a_terminal_is_told(shell: Shell) -> None:
         ("produce typed --rate 0", 2, "'0' is not a whole number, 1 to 10000000"),
         ("produce typed --timestamp noon", 2, "--timestamp 'noon' is no time"),
         ("produce typed --key-separator=", 2, "--key-separator is empty"),
-        (r"produce typed --key-separator=\n", 2, "--key-separator has a newline"),
+        (r"produce typed --key-separator=\n", 2, "--key-separator cannot contain a newline"),
         (r"produce typed --key-separator=\q", 2, r"\q is unknown; known are \t tab"),
         ("bench produce", 2, "Missing option '--topic'"),
         ("bench produce -t typed --record-bytes 0", 2, "'0' is not a whole number, 1 to 1000000"),

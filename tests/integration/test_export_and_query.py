@@ -226,7 +226,7 @@ def test_ctrl_c_ends_a_query(shell):
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        (["export", "orders", "--to", "o.xls"], "name the --format"),
+        (["export", "orders", "--to", "o.xls"], "give --format"),
         (["export", "odd-ones", "--to", "o.csv", "--values", "json"], "odd-ones/0 at offset"),
         (["query", "from orders", "--values", "json:id=int"], "types are string, int64"),
         (["query", "from ordres"], "did you mean 'orders'?"),

@@ -171,7 +171,7 @@ def test_a_group_is_seen_moved_and_deleted(shell: Shell) -> None:
         assert shell.ok("group", "reset", "billing", "--to", "latest", *words) == preview.stdout
     assert preview.returncode == 0
     assert "would set 3 committed offsets of billing" in preview.stdout
-    assert preview.stderr == "nothing was changed; --yes does it\n"
+    assert preview.stderr == "nothing was changed; add --yes to apply it\n"
     assert positions(shell, "billing") == {number: start for number, (start, _) in ends.items()}
     done = json.loads(
         shell.ok("group", "reset", "billing", "--to", "latest", "--execute", "-o", "json")
@@ -329,8 +329,8 @@ def test_a_member_that_can_not_be_one(shell: Shell) -> None:
     group = ("consume", "--group", "g")
     assert "Missing argument 'TOPIC...'" in refused(shell, 2, *group)
     assert "Missing argument 'TOPIC...'" in refused(shell, 2, "consume")
-    assert "--pattern is for --group" in refused(shell, 2, "consume", "--pattern", "n.*")
-    assert "--partition is not for --group" in refused(shell, 2, *group, TOPIC, "-p", "0")
+    assert "--pattern needs --group" in refused(shell, 2, "consume", "--pattern", "n.*")
+    assert "--partition cannot be combined" in refused(shell, 2, *group, TOPIC, "-p", "0")
     assert "without a committed offset" in refused(shell, 2, *group, TOPIC, "--from", "5")
     suggested(shell, "'numbers'", *group, "nmubers", "--exit")
     assert "INVALID_GROUP_NAME" in refused(shell, 1, "consume", TOPIC, "--group", "..", "--exit")
@@ -354,8 +354,8 @@ def test_who_watches(shell: Shell) -> None:
         ),
         "the group is listed: a coordinator that is elected tells of none",
     )
-    assert "-n is for --watch" in refused(shell, 2, "group", "list", "-n", "3")
-    assert "not for -o csv" in refused(shell, 2, "group", "describe", "watched", "-w", "-o", "csv")
+    assert "-n needs --watch" in refused(shell, 2, "group", "list", "-n", "3")
+    assert "not with -o csv" in refused(shell, 2, "group", "describe", "watched", "-w", "-o", "csv")
     assert "no group" in refused(shell, 1, "group", "describe", "watchet", "--watch")
 
 
@@ -369,9 +369,9 @@ def test_what_is_wrong_is_said_in_a_line(shell: Shell) -> None:
     assert "there is no group 'wrog'" in refused(shell, 1, "group", "delete", "wrog", "--yes")
     assert "INVALID_GROUP_NAME" in refused(shell, 1, "group", "describe", "..")
     reset = ("group", "reset", "wrong")
-    assert "nothing says where to" in refused(shell, 2, *reset)
+    assert "the new position is missing" in refused(shell, 2, *reset)
     both = refused(shell, 2, *reset, "--to", "latest", "--shift", "+1")
-    assert "--to and --shift do not go together" in both
+    assert "--to and --shift cannot be combined" in both
     said = refused(shell, 1, *reset, "-t", f"{TOPIC}:0", "--to", str(beyond), "--yes")
     known = re.search(rf"{beyond} of {TOPIC}/0 \(it has {ends[0][0]} to (\d+)\)", said)
     assert known is not None, said
@@ -388,7 +388,7 @@ def test_what_is_wrong_is_said_in_a_line(shell: Shell) -> None:
     assert "out of range" in refused(
         shell, 1, *reset, "--from-file", "-", "--yes", stdin=f"{TOPIC},0,{beyond}\n"
     )
-    assert "--topic must say" in refused(shell, 2, "group", "delete-offsets", "wrong", "--yes")
+    assert "name the topics" in refused(shell, 2, "group", "delete-offsets", "wrong", "--yes")
     assert positions(shell, "wrong") == before
 
 

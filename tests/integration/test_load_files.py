@@ -38,8 +38,8 @@ def test_an_array_is_resumed_at_an_object(shell, bootstrap, topic):
     text = '[{"sensor": "s1", "value": 1},\n {oops}, {"sensor": "s3", "value": 3}]'
     failed = shell.run("produce", topic, "-f", "json", stdin=text)
     assert failed.returncode == 1
-    assert "error: object 2 (line 2) is no record" in failed.stderr
-    assert failed.stderr.endswith("1 record is stored, --from-object 2 goes on\n")
+    assert "error: object 2 (line 2) is not a valid record" in failed.stderr
+    assert failed.stderr.endswith("1 record is stored; resume with --from-object 2\n")
     by_line = shell.run("produce", topic, "-f", "json", "--from-line", "2", stdin=text)
     assert (by_line.returncode, "give --from-object" in by_line.stderr) == (2, True)
     shell.ok("produce", topic, "-f", "json", "--from-object", "3", stdin=text)

@@ -140,9 +140,9 @@ def test_a_wrong_withdrawn_or_revoked_key_is_refused(site):
     [
         ("", "give --keys-file FILE or"),
         ("--no-signatures --bind 0.0.0.0:0", "add --insecure"),
-        ("--no-signatures --ca-file {ca}", "wants a login"),
+        ("--no-signatures --ca-file {ca}", "requires a login"),
         ("--keys-file {ca} --ca-file {ca}", "chmod 600"),
-        ("--keys-file {keys} --ca-file {ca} --bind 127.0.0.1:{port}", "can not listen"),
+        ("--keys-file {keys} --ca-file {ca} --bind 127.0.0.1:{port}", "cannot listen"),
         (
             "--keys-file {keys} --ca-file {ca} --https-cert-file {ca} --https-key-file {keys}",
             "can not be used",

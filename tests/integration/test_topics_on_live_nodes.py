@@ -42,7 +42,7 @@ async def test_new_partitions_go_to_live_nodes(
         for factor in ("1", "3", "4", "5"):
             made = shell.run("topic", "create", f"t{factor}", "-p", "12", "-r", factor)
             assert made.returncode == 0, made.stderr
-            assert ("seem dead: 4" in made.stderr) == (factor in "45")
+            assert ("(down: 4" in made.stderr) == (factor in "45")
         shell.ok("topic", "add-partitions", "t4", "24", "--yes")
         until(lambda: told("cluster", "partitions", "--leaderless") == [], "all have leaders")
         until(

@@ -76,7 +76,7 @@ def resources_of(
     for _, name in resources:
         if name != ANY and name.endswith(ANY):
             raise CommandFailed(
-                f"{name!r} is no name; an ACL for all that begin so has {name[:-1]!r} and --prefix",
+                f"{name!r} is not a valid name; to match a prefix, use {name[:-1]!r} with --prefix",
                 EXIT_USAGE,
             )
     return resources
@@ -113,7 +113,8 @@ def acls_of(
             if kind not in kinds or operation not in used:
                 allowed = ", ".join(word for word in _BY_WORD if _BY_WORD[word] in OPERATIONS[kind])
                 raise CommandFailed(
-                    f"a {kind.name.lower()} has no operation {operation.name.lower()}; it has {allowed}",
+                    f"a {kind.name.lower()} has no operation {operation.name.lower()}; "
+                    f"its operations are {allowed}",
                     EXIT_USAGE,
                 )
     return acls
@@ -123,6 +124,6 @@ def _operation(word: str) -> Operation:
     operation = _BY_WORD.get(word.strip().lower().replace("_", "-"))
     if operation is None:
         raise CommandFailed(
-            f"--operation is {word!r}; allowed are {', '.join(_BY_WORD)}", EXIT_USAGE
+            f"--operation is {word!r}; use one of {', '.join(_BY_WORD)}", EXIT_USAGE
         )
     return operation

@@ -56,13 +56,15 @@ def change(
                 return await alter(admin, True)
             if not yes:
                 echo("\n".join(_lines(await alter(admin, True), done=False)), err=True)
-                await confirm(f"do that at {target.bootstrap}?", yes=False)
+                await confirm(f"apply these changes at {target.bootstrap}?", yes=False)
             try:
                 with secret.kept() if secret else nullcontext():
                     return await alter(admin, False)
             except ClientError as error:
                 if error.indefinite:
-                    raise CommandFailed(f"{error}; it may have been done all the same") from error
+                    raise CommandFailed(
+                        f"{error}; the change may still have been applied"
+                    ) from error
                 raise
 
     _report(run(work(), target), {} if dry_run or not secret else secret.shown, dry_run, output)
@@ -81,8 +83,9 @@ def _report(made: AccessChange, secret: dict[str, str], dry_run: bool, output: O
     say("\n".join(lines), content, output)
     for node in made.unconfirmed_node_ids:
         echo(
-            f"warning: node {node} has not confirmed it; if that node runs but is cut off, it goes by"
-            " the old rules until it catches up ('streamlog cluster status')",
+            f"warning: node {node} has not confirmed the change; if that node is running "
+            "but cut off, it uses the old rules until it catches up (see 'streamlog "
+            "cluster status')",
             err=True,
         )
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 _NOT_ENFORCED: Final = {
     "off": "everybody may do everything",
-    "optional": "who does not log in may do everything",
+    "optional": "clients that do not log in may do everything",
 }
 
 

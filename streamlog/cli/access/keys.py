@@ -31,7 +31,9 @@ LIFETIME_MS_MAX: Final = 36_500 * 86_400_000
 def _lifetime_ms(text: str) -> int:
     lifetime_ms = None if text.isdigit() else parse_quantity(text, "ms")
     if lifetime_ms is None or not 1_000 <= lifetime_ms <= LIFETIME_MS_MAX:
-        raise typer.BadParameter(f"{text!r} is not a time of 1s to 36500d with its unit, like 90d")
+        raise typer.BadParameter(
+            f"{text!r} is not a duration from 1s to 36500d with a unit, such as 90d"
+        )
     return lifetime_ms
 
 
@@ -90,7 +92,7 @@ def delete(
     if not all(re.fullmatch("[0-9a-f]{16}", each) for each in ids):
         # Neither shown nor sent: it may be a whole token.
         raise CommandFailed(
-            "the id of a key has 16 hexadecimal digits: the ID of slk_ID_SECRET", EXIT_USAGE
+            "a key id has 16 hexadecimal digits; it is the ID in slk_ID_SECRET", EXIT_USAGE
         )
     change(target, altering(remove=list(map(ApiKey, ids))), output, dry_run=dry_run, yes=yes)
 

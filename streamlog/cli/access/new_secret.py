@@ -67,5 +67,5 @@ class NewSecret:
                 os.fsync(file)
         except OSError as error:
             raise CommandFailed(
-                f"can not write {path}: {error.strerror}; nothing was changed", EXIT_USAGE
+                f"cannot write {path}: {error.strerror}; nothing was changed", EXIT_USAGE
             ) from error

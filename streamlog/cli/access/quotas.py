@@ -32,7 +32,7 @@ _User = Annotated[
 def _bytes_per_second(text: str) -> int:
     rate = parse_quantity(text, "bytes/s")
     if rate is None or not 0 <= rate <= BYTES_PER_SECOND_MAX:
-        raise typer.BadParameter(f"{text!r} is not a size of 0 to 1TiB, like 500KB or 10MiB")
+        raise typer.BadParameter(f"{text!r} is not a size from 0 to 1TiB, such as 500KB or 10MiB")
     return rate
 
 

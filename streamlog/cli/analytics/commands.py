@@ -123,7 +123,7 @@ def export(
     file_format = file_format or _SUFFIXES.get(to.suffix.lower())
     if file_format is None:
         raise CommandFailed(
-            f"--to {to} ends with none of {', '.join(_SUFFIXES)}; name the --format", EXIT_USAGE
+            f"--to {to} has no known extension ({', '.join(_SUFFIXES)}); give --format", EXIT_USAGE
         )
     _require("arrow", "pyarrow")
     from streamlog.tools.analytics.export import export_topics

@@ -33,7 +33,9 @@ def parse_values(text: str) -> Values:
         return pa.schema(map(_field, rest.split(",")))
     if form == "protobuf" and ":" in rest:
         return _message(*rest.rsplit(":", 1))
-    raise _wrong(f"{text!r} is none of bytes, json, json:NAME=TYPE,... and protobuf:FILE:MESSAGE")
+    raise _wrong(
+        f"{text!r} is unknown; use bytes, json, json:NAME=TYPE,... or protobuf:FILE:MESSAGE"
+    )
 
 
 def _field(text: str) -> pa.Field:
@@ -51,13 +53,14 @@ def _message(path: str, name: str) -> type[Message]:
             pool.Add(file)
     except (OSError, DecodeError, TypeError) as error:
         raise _wrong(
-            f"{path} is no descriptor set ({error}); 'protoc --include_imports -o FILE' writes one"
+            f"{path} is not a descriptor set ({error}); 'protoc --include_imports -o "
+            "FILE' writes one"
         ) from None
     try:
         return GetMessageClass(pool.FindMessageTypeByName(name))
     except KeyError:
         names = [f"{f.package}.{m.name}".lstrip(".") for f in files[::-1] for m in f.message_type]
-        raise _wrong(f"{path} has no message {name!r}, but {first_of(names)}") from None
+        raise _wrong(f"{path} has no message {name!r}; it has {first_of(names)}") from None
 
 
 def _wrong(problem: str) -> CommandFailed:

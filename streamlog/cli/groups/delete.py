@@ -64,7 +64,7 @@ async def delete_offsets(
     """
     choices = parse_topics(topics or [])
     if not choices:
-        raise CommandFailed("--topic must say of which topics", EXIT_USAGE)
+        raise CommandFailed("name the topics with --topic", EXIT_USAGE)
     committed = await admin.group_offsets(group)
     pairs = [pair for pair in await pairs_of(admin, choices) if pair in committed]
     count = len(pairs)

@@ -123,7 +123,9 @@ async def describe(
     _check_watch(watched, number)
     if output is DescribeOutput.CSV:
         if watched:
-            raise CommandFailed("--watch is for -o table and -o json, not for -o csv", EXIT_USAGE)
+            raise CommandFailed(
+                "--watch works with -o table and -o json, not with -o csv", EXIT_USAGE
+            )
         echo(as_csv(await admin.describe_group(group)), nl=False)
         return
     form = Output(output.value)
@@ -137,4 +139,4 @@ async def describe(
 
 def _check_watch(watched: bool, number: int | None) -> None:
     if number is not None and not watched:
-        raise CommandFailed("-n is for --watch", EXIT_USAGE)
+        raise CommandFailed("-n needs --watch", EXIT_USAGE)

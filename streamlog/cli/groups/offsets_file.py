@@ -61,10 +61,10 @@ def parse_offsets(text: str, where: str) -> Offsets:
         if offset is None:
             continue
         if pair in found:
-            raise _wrong(f"{where} {place}", f"{pair[0]}/{pair[1]} is there twice")
+            raise _wrong(f"{where} {place}", f"{pair[0]}/{pair[1]} appears twice")
         found[pair] = offset
     if not found:
-        raise _wrong(where, "it names no offset")
+        raise _wrong(where, "it contains no offsets")
     return found
 
 
@@ -72,13 +72,13 @@ def _from_json(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
     try:
         content = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise _wrong(where, f"no JSON: {error}") from error
+        raise _wrong(where, f"invalid JSON: {error}") from error
     rows = content.get("partitions") if isinstance(content, dict) else content
     if not isinstance(rows, list):
         raise _wrong(where, "neither a list of offsets nor an object with 'partitions'")
     for number, row in enumerate(rows, start=1):
         if not isinstance(row, dict):
-            raise _wrong(f"{where} entry {number}", "no object")
+            raise _wrong(f"{where} entry {number}", "not an object")
         yield f"entry {number}", row
 
 
@@ -97,10 +97,10 @@ def _from_csv(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
                     continue
                 columns = list(COLUMNS)
             if len(values) < len(COLUMNS):
-                raise _wrong(f"{where} {line}", "not topic,partition,offset")
+                raise _wrong(f"{where} {line}", "expected topic,partition,offset")
             yield line, dict(zip(columns, values, strict=False))
     except csv.Error as error:
-        raise _wrong(where, f"no CSV: {error}") from error
+        raise _wrong(where, f"invalid CSV: {error}") from error
 
 
 def _position(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
@@ -109,12 +109,16 @@ def _position(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | N
     if not isinstance(topic, str) or not topic:
         raise _wrong(place, f"the topic is {topic!r}")
     if partition is None:
-        raise _wrong(place, f"the partition is {row.get('partition')!r}, no whole number")
+        raise _wrong(
+            place, f"the partition is {row.get('partition')!r}, which is not a whole number"
+        )
     if offset is None or offset in {"", "-"}:
         return (topic, partition), None
     number = _number(offset)
     if number is None or number > OFFSET_MAX:
-        raise _wrong(place, f"the offset is {offset!r}, no whole number, 0 to {OFFSET_MAX}")
+        raise _wrong(
+            place, f"the offset is {offset!r}, which is not a whole number from 0 to {OFFSET_MAX}"
+        )
     return (topic, partition), number
 
 

@@ -101,10 +101,15 @@ async def reset(
     options = {"--to": to, "--shift": shift, "--from-file": from_file}
     given = [name for name, value in options.items() if value is not None]
     if len(given) != 1:
-        problem = f"{' and '.join(given)} do not go together" if given else "nothing says where to"
+        problem = (
+            f"{' and '.join(given)} cannot be combined" if given else "the new position is missing"
+        )
         raise CommandFailed(f"{problem}: give one of --to, --shift and --from-file", EXIT_USAGE)
     if create and shift is not None:
-        raise CommandFailed("--create has nothing to --shift from", EXIT_USAGE)
+        raise CommandFailed(
+            "--create cannot be combined with --shift, because a new group has no offsets",
+            EXIT_USAGE,
+        )
     choices = parse_topics(topics or [])
     place = None if to is None else parse_place("--to", to)
     by = None if shift is None else parse_shift(shift)
@@ -116,8 +121,8 @@ async def reset(
         pairs = [pair for pair in in_file if not choices or pair in pairs]
     if not pairs:
         raise CommandFailed(
-            f"there is nothing to set: {group} has committed nothing there and reads nothing; name"
-            " topics with --topic"
+            f"there is nothing to set: {group} has no committed offsets or subscriptions "
+            "there; name topics with --topic"
         )
     bounds = await bounds_of(admin, pairs)
     wanted: Offsets
@@ -131,7 +136,9 @@ async def reset(
         refuse_outside(wanted, bounds)
     elif limited := sum(clipped(at, bounds[pair]) != at for pair, at in wanted.items()):
         typer.echo(
-            f"note: {counted(limited, 'partition')} only as far as the log reaches", err=True
+            "note: the shift is limited by the start or end of the log in "
+            f"{counted(limited, 'partition')}",
+            err=True,
         )
 
     rows = planned(known, bounds, wanted)
@@ -159,14 +166,14 @@ async def reset(
         output,
     )
     if changes and not execute:
-        typer.echo("nothing was changed; --yes does it", err=True)
+        typer.echo("nothing was changed; add --yes to apply it", err=True)
 
 
 def parse_shift(text: str) -> int:
     """What `--shift` says. Raises CommandFailed."""
     if not re.fullmatch(r"[+-][0-9]{1,19}", text) or abs(int(text)) > OFFSET_MAX:
         raise CommandFailed(
-            f"--shift {text!r} is no number of offsets with a sign: +100 or -100", EXIT_USAGE
+            f"--shift {text!r} is not a signed number of offsets, such as +100 or -100", EXIT_USAGE
         )
     return int(text)
 
@@ -191,8 +198,8 @@ def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) 
     without = [pair for pair in pairs if pair not in committed]
     if without:
         typer.echo(
-            f"note: {counted(len(without), 'partition')} without a committed offset, like"
-            f" {without[0][0]}/{without[0][1]}: nothing to shift there",
+            f"note: skipped {counted(len(without), 'partition')} without a committed "
+            f"offset, such as {without[0][0]}/{without[0][1]}",
             err=True,
         )
     return {pair: committed[pair] + by for pair in pairs if pair in committed}

@@ -117,7 +117,8 @@ def kafka(
 
     for name in filter(is_internal, topics):
         raise CommandFailed(
-            f"{name} is a cluster's own topic; leave it out: groups come with their topics",
+            f"{name} is an internal topic, so leave it out; consumer group offsets are "
+            "copied with their topics",
             EXIT_USAGE,
         )
     try:

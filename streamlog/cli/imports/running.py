@@ -76,8 +76,8 @@ async def run_import(
         await source.connect()
         if source.cluster_id in (cluster_id, cluster_id_text(int(cluster_id, 16))):
             raise CommandFailed(
-                f"--from {addresses} is the cluster that is imported into; name another one there"
-                " or with --bootstrap",
+                f"--from {addresses} is the destination cluster itself; change --from or "
+                "--bootstrap",
                 EXIT_USAGE,
             )
         await source.check_names(topics)
@@ -93,8 +93,8 @@ async def run_import(
             for group in groups:
                 if group not in found:
                     raise CommandFailed(
-                        f"group {group!r} has no offsets in these topics at the source; --dry-run"
-                        " without --group lists those that have"
+                        f"group {group!r} has no offsets in these topics at the source; "
+                        "--dry-run without --group lists the groups that do"
                     )
             rows = list(map(_row, plans))
             text = f"{table(rows)}\ngroups: {', '.join(found) or 'none'}"
@@ -111,7 +111,7 @@ async def run_import(
                 await (importer.finish() if finish else importer.catch_up())
             _tell(importer, topics, finish, output)
             if follow and not finish:
-                tolerance.note("following the source; after Ctrl-C the same command goes on")
+                tolerance.note("following the source; after Ctrl-C, run the same command to resume")
                 async with _Progress(importer, source, here):
                     await importer.follow()
 

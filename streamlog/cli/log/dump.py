@@ -30,8 +30,8 @@ def segment_files(paths: list[Path]) -> list[Path]:
             found = sorted(path.rglob("*.segment"))
             if not found:
                 raise CommandFailed(
-                    f"{path} holds no segment files (*.segment); what a node wrote in the last "
-                    "seconds is in its journal",
+                    f"{path} holds no segment files (*.segment); a node's most recent "
+                    "writes are still in its journal",
                     EXIT_USAGE,
                 )
             files += found

@@ -35,6 +35,7 @@ def verify_paths(paths: list[Path], output: Output) -> None:
     say(f"{table(rows)}\n{summary}", content, output)
     if damaged := counts[Verdict.DAMAGED]:
         raise CommandFailed(
-            f"{damaged} of {counted(len(findings), 'finding')} {'is' if damaged == 1 else 'are'}"
-            " damage: the column 'next' says what to do"
+            f"{damaged} of {counted(len(findings), 'finding')} "
+            f"{'reports' if damaged == 1 else 'report'} damage; the column 'next' says "
+            "what to do"
         )

@@ -105,7 +105,7 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
             try:
                 await provide_api_key(cluster)
             except ClientError as error:  # The cluster is usable without a key.
-                note(f"no API key could be made with {cluster.password_file}: {error}")
+                note(f"could not create an API key with {cluster.password_file}: {error}")
 
     async def main() -> None:
         stop = process.stop_signal()
@@ -119,7 +119,7 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
             await asyncio.wait([starting, stopping], return_when=first, timeout=SLOW_START_S)
             if not starting.done() and not stopping.done():
                 typer.echo(
-                    f"waiting for the nodes; what they say is in {directory}/node-*.log", err=True
+                    f"waiting for the nodes; their logs are in {directory}/node-*.log", err=True
                 )
                 await asyncio.wait([starting, stopping], return_when=first)
             if starting.done():
@@ -204,4 +204,4 @@ async def watch(cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarn
         for warning in await asyncio.to_thread(warnings.read_new):
             typer.echo(warning, err=True)
     if not stop.is_set():
-        raise CommandFailed("no node is left")
+        raise CommandFailed("all nodes have exited")

@@ -29,7 +29,11 @@ def add_profile(cluster: LocalCluster) -> str | None:
         added = known.with_profile(name, cluster.bootstrap, use=False, security=cluster.admin_login)
         profiles.save(path, replace(added, current=known.current))
     except CommandFailed as failure:
-        typer.echo(f"note: no profile, so commands need the export, too: {failure}", err=True)
+        typer.echo(
+            "note: the profile could not be saved, so commands also need the exported "
+            f"variables: {failure}",
+            err=True,
+        )
         return None
     return name
 

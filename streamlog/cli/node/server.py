@@ -76,8 +76,9 @@ def server(
     """Run one node until it is stopped."""
     if context.args:
         raise CommandFailed(
-            f"a server takes no argument {context.args[0]!r}: --new-cluster (or --bootstrap, here)"
-            " has no value; --controllers 1@HOST:PORT names the nodes of a cluster to join",
+            f"a server takes no argument {context.args[0]!r}: --new-cluster (also called "
+            "--bootstrap here) takes no value; to join a cluster, use --controllers "
+            "1@HOST:PORT",
             EXIT_USAGE,
         )
     _choice("--log-format", log_format, LOG_FORMATS)

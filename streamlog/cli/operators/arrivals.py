@@ -24,7 +24,7 @@ SHOWN_MAX: Final = 2
 STALE_LOOKS: Final = 20
 """A node that answers may know less than the one that took the change; after so many looks what
 differs is somebody else's change."""
-WATCH: Final = "the cluster goes on; watch it: streamlog partition moves --watch"
+WATCH: Final = "the cluster continues; watch it: streamlog partition moves --watch"
 
 
 async def arrived(
@@ -76,8 +76,9 @@ class Arrival:
             self._elsewhere[key] = self._elsewhere.get(key, 0) + 1
             if self._elsewhere[key] >= STALE_LOOKS:
                 raise CommandFailed(
-                    f"{topic}/{partition.partition} is on nodes {listed(partition.replica_node_ids)}"
-                    f" and not on {listed(wish.node_ids)}: somebody else moved it meanwhile"
+                    f"{topic}/{partition.partition} is on nodes "
+                    f"{listed(partition.replica_node_ids)} and not on "
+                    f"{listed(wish.node_ids)}: somebody else moved it in the meantime"
                 )
 
 
@@ -101,7 +102,7 @@ class Emptying:
             self._taken_back += 1
             if self._taken_back >= STALE_LOOKS:
                 raise CommandFailed(
-                    f"node {self._node_id} is not drained any more: it was taken back into service"
+                    f"node {self._node_id} is no longer draining: somebody returned it to service"
                 )
             return "nothing has moved yet"
         self._taken_back = 0
@@ -115,8 +116,10 @@ class Emptying:
             if self._node_id in move.leaving_node_ids
         ]
         gone = self._first - held
-        how_far = _how_far(moves) or "; nothing moves now: are the nodes alive that must copy?"
-        return f"{gone} of {counted(self._first, 'replica')} given away{how_far}"
+        how_far = (
+            _how_far(moves) or "; nothing is moving: check that the nodes involved are running"
+        )
+        return f"{gone} of {counted(self._first, 'replica')} moved{how_far}"
 
 
 def node_of(cluster: ClusterDescription, node_id: int) -> NodeDescription | None:

@@ -28,7 +28,7 @@ def parse_assignment(text: str) -> PartitionAssignment:
 
     match = _ASSIGNMENT.fullmatch(text)
     if match is None:
-        raise CommandFailed(f"{text!r} is not {FORM}, as rides/0:1,2,3", EXIT_USAGE)
+        raise CommandFailed(f"{text!r} is not {FORM}, such as rides/0:1,2,3", EXIT_USAGE)
     nodes = tuple(map(int, match[3].split(",")))
     return PartitionAssignment(match[1], int(match[2]), nodes)
 

@@ -34,10 +34,10 @@ class Voting:
         self._others = self._others + 1 if self._wanted != named else 0
         if self._others >= STALE_LOOKS:
             raise CommandFailed(
-                f"the controllers shall be {listed(named)} and not {listed(self._wanted)}:"
-                " somebody else named others meanwhile"
+                f"the controllers are now set to {listed(named)} and not "
+                f"{listed(self._wanted)}: somebody else changed them in the meantime"
             )
-        return f"{listed(self._wanted)} shall vote on the metadata, {listed(voters)} do"
+        return f"the metadata's voters are {listed(voters)}, and should be {listed(self._wanted)}"
 
 
 def controllers_of(cluster: ClusterDescription) -> list[int]:
@@ -88,17 +88,17 @@ async def controllers(
         raise CommandFailed("a node is named twice", EXIT_USAGE)
     wanted = sorted(nodes)
     with advised(
-        UNKNOWN_NODE="a node takes part once it was started with the 'controllers' of the cluster",
+        UNKNOWN_NODE="start the node with the cluster's 'controllers' setting first",
         MAJORITY_AT_RISK="bring controllers back first",
     ):
         await admin.set_controllers(wanted, validate_only=dry_run)
     if wait and not dry_run:
         look = Voting(admin, wanted).look
-        await wait_until(look, timeout_s=timeout, afterwards="the cluster goes on")
+        await wait_until(look, timeout_s=timeout, afterwards="the cluster continues the change")
     if len(wanted) % 2 == 0:
         fewer = "one" if len(wanted) == 2 else str(len(wanted) - 1)
         typer.echo(
-            f"note: {len(wanted)} controllers survive no more failures than {fewer}", err=True
+            f"note: {len(wanted)} controllers tolerate no more failures than {fewer}", err=True
         )
     if not dry_run:
         setting = setting_of(await admin.describe_cluster(), wanted)

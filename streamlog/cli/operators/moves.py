@@ -68,7 +68,7 @@ async def move(
     if not wanted:
         raise CommandFailed("there is nothing to move", EXIT_USAGE)
     rows = await compared(admin, wanted)
-    with advised(MAJORITY_AT_RISK="bring nodes back; after a forced recovery, --force"):
+    with advised(MAJORITY_AT_RISK="bring nodes back, or add --force after a forced recovery"):
         await admin.move_partitions(wanted, force=force, validate_only=dry_run)
     number = counted(len(wanted), "partition")
     told = f"{number} on the way; watch: streamlog partition moves"

@@ -63,8 +63,8 @@ async def drain(
     interrupted. When the node is empty, 'streamlog node remove' can remove it.
     """
     with advised(
-        MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; what was forced to"
-        " go on is moved first ('streamlog partition move --force')"
+        MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; move force-recovered "
+        "partitions first ('streamlog partition move --force')"
     ):
         held = await admin.drain_node(
             node, replacement_node_id=replacement, force=force, validate_only=dry_run
@@ -156,11 +156,13 @@ async def maintenance(
             await wait_until(
                 lambda: _leads_still(admin, node),
                 timeout_s=timeout,
-                afterwards="what it leads when it stops is led by others after an election",
+                afterwards="if it stops now, other nodes take over after an election",
             )
         if not force:
             await wait_until(
-                lambda: check_stop(admin, node), timeout_s=timeout, afterwards="ask again"
+                lambda: check_stop(admin, node),
+                timeout_s=timeout,
+                afterwards="run the command again",
             )
         text += " and leads nothing that another could lead; it may be stopped"
     say(text, {"node": node, "condition": "maintenance", "dry_run": dry_run}, output)
@@ -253,7 +255,7 @@ async def remove(
     ):
         await admin.remove_node(node, validate_only=True)
         if not dry_run:
-            await confirm(f"forget node {node} of {target.bootstrap} for ever?", yes=yes)
+            await confirm(f"permanently remove node {node} of {target.bootstrap}?", yes=yes)
             await admin.remove_node(node)
     say(
         f"node {node} could be removed"

@@ -130,7 +130,7 @@ def _force(
     typer.Abort."""
     target = replace(target, addresses=parse_addresses(node, "--node"), source="--node")
     if len(target.addresses) != 1:
-        raise CommandFailed("--node names one node", EXIT_USAGE)
+        raise CommandFailed("--node takes exactly one address", EXIT_USAGE)
     address = target.addresses[0]
 
     async def work() -> None:
@@ -162,17 +162,18 @@ def _force(
                 echo("\n".join(_lines(what, planned, survivors)), err=True)
             node_id = planned.survivor.node_id
             await confirm(
-                f"go on with node {node_id} alone, and lose what only the others had?", yes=yes
+                f"continue with node {node_id} alone, and lose the data that only the others had?",
+                yes=yes,
             )
             if consent is None:
                 await _confirm_by_name(name)
             _tell(what, name, await ask(address, name), survivors, output)
             afterwards = (
-                "give it other replicas than those that are lost: streamlog partition move"
-                f" {name}:{node_id},NODE,NODE --force"
+                "replace the lost replicas: streamlog partition move "
+                f"{name}:{node_id},NODE,NODE --force"
                 if partition
-                else "name other controllers than those that are lost: streamlog cluster controllers"
-                f" {node_id} NODE NODE"
+                else f"replace the lost controllers: streamlog cluster controllers {node_id} "
+                "NODE NODE"
             )
             echo(f"next: {afterwards}", err=True)
 
@@ -181,12 +182,13 @@ def _force(
 
 async def _confirm_by_name(name: str) -> None:
     """The second consent. Raises CommandFailed (no terminal), typer.Abort (another name)."""
-    warning = "what was acknowledged may be lost for ever"
+    warning = "acknowledged data may be lost forever"
     if not sys.stdin.isatty():
         raise CommandFailed(
-            f"{warning}. Without a terminal to ask at, this needs --confirm {name} too", EXIT_USAGE
+            f"{warning}. There is no terminal to confirm at, so this needs --confirm {name} too",
+            EXIT_USAGE,
         )
-    if await answer_to(f"{warning}: type {name} to go on:") != name:
+    if await answer_to(f"{warning}: type {name} to continue:") != name:
         raise typer.Abort
 
 
@@ -202,13 +204,13 @@ def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
     )
     options = " ".join(f"--pass-over {each.node_id}" for each, _ in against)
     advice = (
-        f"take the best: --node {best.address}"
+        f"use the best replica: --node {best.address}"
         if best.position > chosen.position and not best.objection
-        else "see to that first"
+        else "resolve that first"
     )
     raise CommandFailed(
-        f"the replica on node {chosen.node_id} has {chosen}; {told}. Committed records may be"
-        f" lost that are still there: {advice}. To lose them all the same, add {options}"
+        f"the replica on node {chosen.node_id} has {chosen}; {told}. Committed records "
+        f"that still exist may be lost, so {advice}. To proceed anyway, add {options}"
     )
 
 

@@ -27,11 +27,11 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription
 
-AGAIN: Final = "run the command again to go on"
+AGAIN: Final = "run the command again to resume"
 _ADVICE: Final = {
-    "MAJORITY_AT_RISK": "what is lost for good is forced to go on ('streamlog partition"
-    " force-recover') and moved ('streamlog partition move --force'), or deleted; then the command is"
-    " run again",
+    "MAJORITY_AT_RISK": "recover partitions that are lost for good ('streamlog partition force-recover') and "
+    "move them ('streamlog partition move --force'), or delete them; then run the "
+    "command again",
     "NODE_IN_USE": AGAIN,
 }
 
@@ -64,11 +64,11 @@ async def replace(
     interrupted, run it again to resume.
     """
     if old == new:
-        raise CommandFailed(f"node {old} can not replace itself", EXIT_USAGE)
+        raise CommandFailed(f"node {old} cannot replace itself", EXIT_USAGE)
     with advised(**_ADVICE):
         steps = await planned(admin, old, new)
         if not dry_run:
-            question = f"replace node {old} of {target.bootstrap} by node {new}, for ever?"
+            question = f"permanently replace node {old} of {target.bootstrap} with node {new}?"
             await confirm(question, yes=yes)
             steps = []
             async for step in carried_out(admin, old, new, timeout):

@@ -103,7 +103,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
             if each.check in SECURITY_CHECKS:
                 echo(f"warning: {each.problem}" + (each.command and f": {each.command}"), err=True)
         if protection.next_step:
-            echo(f"next step to close it: {protection.next_step}", err=True)
+            echo(f"next step to secure the cluster: {protection.next_step}", err=True)
     if any(each.check in FAILING_CHECKS for each in findings):
         raise typer.Exit(EXIT_FAILED)
 

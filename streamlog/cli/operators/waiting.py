@@ -20,7 +20,7 @@ FIRST_POLL_S: Final = 0.02
 """What is done at once is seen at once; the pauses double."""
 UNANSWERED_S: Final = 60.0
 """Without an answer for so long, a wait ends; leaders change in less."""
-UNSEEN: Final = "the change is made, but can not be waited for without that right; see --no-wait"
+UNSEEN: Final = "the change was made, but waiting for it needs that permission; see --no-wait"
 """Not a success: scripts stop nodes once a wait has ended well."""
 
 Look = Callable[[], Awaitable[str | None]]
@@ -71,6 +71,6 @@ def advised(**advice: str) -> Iterator[None]:
             raise CommandFailed(f"{error}; {advice[error.reason]}") from error
         if error.indefinite:
             raise CommandFailed(
-                f"{error}; it may have been done all the same: run the command again"
+                f"{error}; the change may still have been applied, so run the command again"
             ) from error
         raise

@@ -156,11 +156,11 @@ async def alter(
     wanted, topics, unbind = filter_of(key, all_of, any_of, none_of), topics or [], unbind or []
     config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
     if not topics and (from_end or any(wanted.values())):
-        raise CommandFailed("filters and --from-end need the --topic they are for", EXIT_USAGE)
+        raise CommandFailed("filters and --from-end need --topic", EXIT_USAGE)
     if not (config or unset or topics or unbind or named or remove_labels or take_ownership):
         raise CommandFailed("nothing to change: give --set KEY=VALUE or --topic TOPIC", EXIT_USAGE)
     if both := (set(topics) & set(unbind)) | (set(config) & set(unset or ())):
-        raise CommandFailed(f"{min(both)} is both given and taken away", EXIT_USAGE)
+        raise CommandFailed(f"{min(both)} cannot be both set and removed", EXIT_USAGE)
     if unbind:
         question = f"drop the messages of {', '.join(unbind)} from {queue} at {target.bootstrap}?"
         await confirm(question, yes=yes)
@@ -173,7 +173,9 @@ async def alter(
         bindings = [each for each in before if each.topic not in topics + unbind]
         bindings += (Binding(each, **wanted) for each in dict.fromkeys(topics))
         if not bindings:
-            raise CommandFailed(f"{queue} would read nothing; give another --topic, or delete it")
+            raise CommandFailed(
+                f"{queue} would have no topics left; give another --topic, or delete the queue"
+            )
     await admin.alter_queue(
         queue,
         settings=config,

@@ -82,7 +82,7 @@ def _where(
 
     for flag, text in (("--error", error), ("--topic", topic), ("--key", key)):
         if text == "":  # A script's unset variable must not choose all.
-            raise CommandFailed(f"{flag} is empty; leave it out to choose all", EXIT_USAGE)
+            raise CommandFailed(f"{flag} is empty; leave it out to select all", EXIT_USAGE)
     return DeadLetterFilter(
         ids=ids or None,
         error=error or "",

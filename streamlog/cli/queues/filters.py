@@ -76,7 +76,7 @@ def _condition(text: str) -> HeaderCondition:
             if ends := re.fullmatch(rf"{number}\.\.{number}", value):
                 least, most = (float(each) if each else None for each in ends.groups())
                 return HeaderCondition(name, least=least, most=most)
-    raise CommandFailed(f"{text!r} is no condition; allowed are {_FORMS}", EXIT_USAGE)
+    raise CommandFailed(f"{text!r} is not a valid condition; use {_FORMS}", EXIT_USAGE)
 
 
 def _condition_text(each: HeaderCondition) -> str:

@@ -77,7 +77,7 @@ def receive(
     are escaped on a terminal. A pipe receives the bytes unchanged.
     """
     if template is not None and output is Form.JSON:
-        raise CommandFailed("--format is for -o text, not for -o json", EXIT_USAGE)
+        raise CommandFailed("--format works with -o text, not with -o json", EXIT_USAGE)
     printer = _as_json if output is Form.JSON else template_printer(template or r"%v\n")
 
     async def work() -> int:
@@ -94,7 +94,7 @@ def receive(
     if not run(work(), target):
         typer.echo(f"no message is ready; see 'streamlog queue describe {queue}'", err=True)
     elif then is Then.RELEASE and sys.stderr.isatty():
-        typer.echo("note: left in the queue; --then ack takes messages out", err=True)
+        typer.echo("note: the messages were left in the queue; --then ack removes them", err=True)
 
 
 async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, then: Then) -> int:
@@ -108,7 +108,9 @@ async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, the
         await source.release(messages)
         raise
     if not await getattr(source, then)(messages):
-        typer.echo("note: leases had ended; these messages may come again", err=True)
+        typer.echo(
+            "note: the leases had expired, so these messages may be delivered again", err=True
+        )
     return len(messages)
 
 

@@ -112,7 +112,7 @@ def list_scheduled(
         text = f"{table(list(map(_row, found)))}\n{len(found):,} of {counted(total, 'message')}"
     say(text, {"messages": list(map(_fields, found)), "total": total, "problem": problem}, output)
     if problem:
-        echo(f"note: due messages wait: {problem}", err=True)
+        echo(f"note: due messages are waiting: {problem}", err=True)
 
 
 def cancel(target: Target, topic: TopicName, id_: Id, output: OutputOption = Output.TABLE) -> None:

@@ -163,9 +163,11 @@ def consume(
             "Missing argument 'TOPIC...'; see 'streamlog consume --help'", EXIT_USAGE
         )
     if pattern and group is None:
-        raise CommandFailed("--pattern is for --group", EXIT_USAGE)
+        raise CommandFailed("--pattern needs --group", EXIT_USAGE)
     if group is not None and partitions:
-        raise CommandFailed("--partition is not for --group: it shares them out", EXIT_USAGE)
+        raise CommandFailed(
+            "--partition cannot be combined with --group, which assigns the partitions", EXIT_USAGE
+        )
     wanted = parse_range("--from", start or ("end" if group is None else "start"))
     no_position = first_position(wanted) if group is not None else "earliest"
     if exit_at_end and wanted.until is None:
@@ -192,7 +194,7 @@ def consume(
             await reading.begin(wanted)
             if wanted.until is None and wanted.start == Place("end") and sys.stdout.isatty():
                 typer.echo(
-                    "waiting for new records (--from start shows those that are there)", err=True
+                    "waiting for new records (--from start shows the existing ones)", err=True
                 )
             return await reading.print(printer, count)
 
@@ -218,7 +220,11 @@ def consume(
 
     printed = run(read_range() if group is None else read_as_member(), target)
     if not printed and sys.stderr.isatty():
-        none = "no records there" if group is None else "no records that the group has not read"
+        none = (
+            "no records in that range"
+            if group is None
+            else "no records that the group has not read"
+        )
         typer.echo(none, err=True)
 
 
@@ -227,7 +233,7 @@ def _printer_of(output: Form, template: str | None) -> Printer:
     if template == "json" and output is not Form.RAW:  # It is how `produce` names this form.
         output, template = Form.JSON, None
     if template is not None and output is not Form.TEXT:
-        raise CommandFailed(f"--format is for -o text, not for -o {output}", EXIT_USAGE)
+        raise CommandFailed(f"--format works with -o text, not with -o {output}", EXIT_USAGE)
     match output:
         case Form.JSON:
             return for_output(json_printer)

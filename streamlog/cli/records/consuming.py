@@ -137,8 +137,9 @@ class RangeConsumption(Consumption):
 def tell_reset(reset: PositionReset) -> None:
     """Records were deleted before they could be printed."""
     typer.echo(
-        f"note: {reset.topic}/{reset.partition} begins at offset {reset.to_offset} by now; what was"
-        f" from {reset.from_offset} on was deleted before it could be read",
+        f"note: {reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
+        f"the records from offset {reset.from_offset} up to there were deleted before "
+        "they could be read",
         err=True,
     )
 

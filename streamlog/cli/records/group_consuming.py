@@ -44,8 +44,9 @@ def first_position(wanted: Range) -> Policy:
             case _:
                 pass
     raise CommandFailed(
-        "--from with --group says where to begin without a committed offset of the group: start, end"
-        " or a time that is past, as -1h; 'streamlog group reset' moves a group",
+        "with --group, --from applies only to partitions without a committed offset, and "
+        "must be start, end or a past time such as -1h; use 'streamlog group reset' to "
+        "move a group",
         EXIT_USAGE,
     )
 

@@ -120,7 +120,7 @@ class InputOptions:
         if not separator:
             raise _wrong("--key-separator is empty")
         if b"\n" in separator:
-            raise _wrong("--key-separator has a newline: no line holds one")
+            raise _wrong("--key-separator cannot contain a newline")
         return separator
 
     def reader(

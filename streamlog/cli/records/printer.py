@@ -101,7 +101,7 @@ def _writer(piece: Piece) -> Printer:
         text = piece.text
         return lambda _record: text
     if piece.argument is not None and piece.letter not in "Tkvh":
-        raise CommandFailed(f"{_OPTION}: {piece} takes nothing in braces", EXIT_USAGE)
+        raise CommandFailed(f"{_OPTION}: {piece} takes no argument in braces", EXIT_USAGE)
     match piece.letter:
         case "T":
             return _time_writer(piece)
@@ -151,7 +151,9 @@ def _encoder(piece: Field) -> Callable[[bytes | None], bytes]:
         case "json":
             return _json_text
         case _:
-            raise CommandFailed(f"{_OPTION}: {piece} is none of hex, base64, json", EXIT_USAGE)
+            raise CommandFailed(
+                f"{_OPTION}: {piece} has an unknown encoding; use hex, base64 or json", EXIT_USAGE
+            )
 
 
 def _json_text(value: bytes | None) -> bytes:

@@ -299,7 +299,7 @@ class OldRecords(logging.Handler):
             cause = f"have timestamps like {event['timestamp_ms']}: are those seconds, not milliseconds?"
         elif record.msg == "records_expired_already":
             kept = quantity_text(event["retention_ms"], "ms")
-            cause = f"are older than the topic keeps any (retention.ms is {kept})."
+            cause = f"are older than the topic's retention (retention.ms is {kept})."
         else:
             return
         echo(f"note: records {cause} They are deleted soon after they are stored", err=True)

@@ -89,7 +89,7 @@ class Production:
         try:
             await self._send_lines(source)
         except LineUnreadable as error:
-            why = f"{self._input.place(self._number + 1)} is no record: {error}; "
+            why = f"{self._input.place(self._number + 1)} is not a valid record: {error}; "
         except BrokenPipeError as error:
             self._interrupted, end = True, error
         await self._settle()
@@ -150,12 +150,12 @@ class Production:
                 (await asyncio.wait(waits, timeout=QUIET_S, return_when=asyncio.FIRST_COMPLETED))[0]
             )
             if self._interrupted and not done and not told:
-                echo("waiting for what went out to be stored; Ctrl-C gives up", err=True)
+                echo("waiting for the sent records to be stored; Ctrl-C gives up", err=True)
                 told = True
         if not waits[0].done():
             waits[0].cancel()
             sent = counted(self._progress.records, "record")
-            echo(f"gave up: {sent} went out, the last ones may not be stored", err=True)
+            echo(f"gave up after sending {sent}; the last ones may not be stored", err=True)
             raise typer.Exit(self._exit_code)
         waits[1].cancel()
         waits[0].result()
@@ -175,10 +175,10 @@ class Production:
         next_line = self._number + 1 if report.may_go_on else report.first_line
         if next_line <= self._from_line or (self._at_end and report.may_go_on):
             return text
-        text += f", --from-{self._input.unit} {next_line} goes on"
+        text += f"; resume with --from-{self._input.unit} {next_line}"
         blanks = sum(number >= next_line for number in self._blanks)
         again = 0 if report.may_go_on else self._number + 1 - next_line - blanks - report.failed
-        return text + (f" and stores {again} of them again" if again > 0 else "")
+        return text + (f", which stores {again} of them again" if again > 0 else "")
 
     async def _send(self, lines: list[bytes]) -> None:
         """Raises LineUnreadable; `_number` is that of the line before."""
@@ -243,7 +243,7 @@ class Production:
         shown = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
         echo(
-            f"note: line {number} has no '{shown}', so that its record has no key; "
-            f"-f '%k{shown}%v\\n' stops at such lines",
+            f"note: line {number} has no '{shown}', so its record has no key; -f "
+            f"'%k{shown}%v\\n' stops at such lines",
             err=True,
         )

@@ -282,7 +282,7 @@ async def _delete(admin: Admin, names: list[str]) -> None:
             if not number:
                 raise
             done = ", ".join(names[:number])
-            raise CommandFailed(f"{error}; deleted before it: {done}") from error
+            raise CommandFailed(f"{error}; already deleted: {done}") from error
 
 
 def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> dict[str, str]:

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
 LEADERS_TIMEOUT_S: Final = 30
 AFTERWARDS: Final = (
-    "the partitions are made, and get leaders when a majority of their nodes runs: see 'streamlog"
-    " cluster status'"
+    "the partitions were created, and will get leaders when a majority of their nodes is "
+    "running; see 'streamlog cluster status'"
 )
 
 LeadersWait = Annotated[
@@ -43,9 +43,10 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
     if touched:
         holders = sorted({node for p in touched for node in p.replica_node_ids} & dead)
         echo(
-            f"note: {len(touched)} of {counted(len(topic.partitions), 'partition')} lack a live"
-            f" replica for now, and bear fewer failures: too few nodes live (seem dead:"
-            f" {', '.join(map(str, holders))}), which get their copies when they are back",
+            f"note: {len(touched)} of {counted(len(topic.partitions), 'partition')} lack "
+            "a live replica for now and tolerate fewer failures, because too few nodes "
+            f"are up (down: {', '.join(map(str, holders))}); those nodes get their copies "
+            "when they return",
             err=True,
         )
 
@@ -66,4 +67,4 @@ async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -
     try:
         await wait_until(look, timeout_s=timeout_s, afterwards=AFTERWARDS)
     except PermissionDenied as error:
-        echo(f"note: leaders are not waited for: {error.message}", err=True)
+        echo(f"note: not waiting for leaders: {error.message}", err=True)

@@ -58,7 +58,8 @@ async def trim(
         if not yes:
             typer.echo(table(rows), err=True)
         await confirm(
-            f"delete up to {counted(offsets, 'offset')} of {topic} at {target.bootstrap} for ever?",
+            f"permanently delete up to {counted(offsets, 'offset')} of {topic} at "
+            f"{target.bootstrap}?",
             yes=yes,
         )
         for pair, start in (await admin.trim(doomed)).items():
@@ -108,7 +109,7 @@ async def new_starts(admin: Admin, target: Target, bounds: Bounds, place: Place)
     ]
     if beyond:
         raise CommandFailed(
-            f"offset {place.number} is out of range: {first_of(beyond)}; --before end deletes"
-            " everything, --partition chooses"
+            f"offset {place.number} is out of range: {first_of(beyond)}; use --before end "
+            "to delete everything, or --partition to select partitions"
         )
     return {pair: clipped(offset, bounds[pair]) for pair, offset in wanted.items()}

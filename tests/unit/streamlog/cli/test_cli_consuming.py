@@ -245,6 +245,6 @@ def test_records_that_were_deleted_are_told(capsys: pytest.CaptureFixture[str]) 
     """With the range."""
     tell_reset(PositionReset("t", 3, 10, 20, "below_start"))
     assert capsys.readouterr().err == (
-        "note: t/3 begins at offset 20 by now; what was from 10 on was deleted before it could be"
-        " read\n"
+        "note: t/3 now begins at offset 20; the records from offset 10 up to there were deleted"
+        " before they could be read\n"
     )

@@ -100,8 +100,8 @@ def test_names_that_are_like_it() -> None:
     assert nearest("ordres", known) == ["orders", "Orders-2"]
     assert nearest("PAYMENTS", known) == ["payments"]
     assert hint("topic", "order", known) == "did you mean 'orders' or 'Orders-2'?"
-    assert hint("topic", "xyz", known) == "'streamlog topic list' shows those that there are"
-    assert hint("group", "xyz", known) == "'streamlog group list' shows those that there are"
+    assert hint("topic", "xyz", known) == "'streamlog topic list' shows the existing ones"
+    assert hint("group", "xyz", known) == "'streamlog group list' shows the existing ones"
     assert "streamlog topic create xyz" in hint("topic", "xyz", [])
 
 

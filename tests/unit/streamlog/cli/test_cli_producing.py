@@ -44,5 +44,5 @@ async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
     with pytest.raises(CommandFailed) as caught:
         await production.send_all(source())
     assert caught.value.message.endswith(
-        "2 records are stored, --from-line 5 goes on and stores 1 of them again"
+        "2 records are stored; resume with --from-line 5, which stores 1 of them again"
     )

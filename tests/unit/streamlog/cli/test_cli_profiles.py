@@ -57,7 +57,7 @@ def test_a_write_that_fails_leaves_the_old_file(
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(CommandFailed, match=r"can not write the profiles in .*No space left"):
+    with pytest.raises(CommandFailed, match=r"cannot write the profiles in .*No space left"):
         save(path, Profiles({"three": ONE}))
     assert path.read_bytes() == before
     assert len(list(path.parent.iterdir())) == 1
@@ -187,7 +187,7 @@ def test_precedence(tmp_path: Path) -> None:
     every = named | {"STREAMLOG_BOOTSTRAP": "h:1"}
     variable = resolve_target(None, "two", every)
     assert (variable.bootstrap, variable.source) == ("h:1", "STREAMLOG_BOOTSTRAP")
-    assert variable.note == "STREAMLOG_BOOTSTRAP goes before --profile two"
+    assert variable.note == "STREAMLOG_BOOTSTRAP overrides the addresses of --profile two"
     option = resolve_target("h:2", None, every)
     assert (option.bootstrap, option.source, option.note) == ("h:2", "--bootstrap", "")
 
@@ -208,7 +208,7 @@ def test_a_misspelt_profile(tmp_path: Path) -> None:
     with pytest.raises(CommandFailed, match="no profile 'onne'; did you mean 'one'") as caught:
         resolve_target(None, "onne", environment(tmp_path))
     assert caught.value.exit_code == EXIT_USAGE
-    with pytest.raises(CommandFailed, match="no profile 'xyz'; there are one, two"):
+    with pytest.raises(CommandFailed, match="no profile 'xyz'; the profiles are one, two"):
         resolve_target(None, "xyz", environment(tmp_path))
 
 

@@ -58,7 +58,7 @@ def test_credentials_go_to_their_profiles_addresses_only(
 
 @pytest.mark.parametrize(
     ("line", "words"),
-    [('ca-file = "c"', "ca_file"), ('password = "x"', "password_file"), ("user = 1", "in quotes")],
+    [('ca-file = "c"', "ca_file"), ('password = "x"', "password_file"), ("user = 1", "quoted")],
 )
 def test_a_mistake_in_a_profile_is_named(tmp_path: Path, line: str, words: str) -> None:
     (tmp_path / "file").write_text(f'[profiles.a]\nbootstrap = "h:1"\n{line}')

@@ -549,7 +549,7 @@ def test_a_table_for_people(
     """Damage stands last, above the sum, with what to do."""
     directory = copy(stopped)
     (directory / LOG / base(21)).unlink()
-    with pytest.raises(CommandFailed, match=r"1 of .* findings is damage"):
+    with pytest.raises(CommandFailed, match=r"1 of .* findings reports damage"):
         build(["log"])(["log", "verify", str(directory)], standalone_mode=False)
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split() == ["file", "what", "verdict", "next"]

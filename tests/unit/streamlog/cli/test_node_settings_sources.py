@@ -275,7 +275,7 @@ def test_config_check(tmp_path: Path) -> None:
         (("--node-id", "0"), "node.id = '0' is not allowed: 1 to 2147483647"),
         (("--node-id", "one"), "node.id = 'one' is not allowed: a whole number"),
         (("--bind", "nowhere"), "bind = 'nowhere' is not allowed: host:port"),
-        (("--bootstrap", "10.0.0.1:9092"), "--controllers 1@HOST:PORT names the nodes"),
+        (("--bootstrap", "10.0.0.1:9092"), "to join a cluster, use --controllers 1@HOST:PORT"),
         (("--bind", "0.0.0.0:9092"), "set insecure to allow any other"),
         (("--log-level", "loud"), "--log-level = 'loud' is not allowed: one of debug"),
         (("--config", "/nowhere.toml"), "can not read the configuration /nowhere.toml"),

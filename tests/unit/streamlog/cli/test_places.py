@@ -189,4 +189,4 @@ def test_a_shift_stays_within_the_log(
     """Where nothing was committed there is nothing to shift, which is told."""
     rows = planned(KNOWN, LOGS, shifted(KNOWN, LOGS, by))
     assert {row["topic"]: row["new_offset"] for row in rows} == wanted
-    assert "1 partition without a committed offset, like a/1" in capsys.readouterr().err
+    assert "1 partition without a committed offset, such as a/1" in capsys.readouterr().err

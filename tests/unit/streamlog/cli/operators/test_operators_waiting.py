@@ -181,17 +181,17 @@ async def test_a_node_becomes_empty() -> None:
     emptying = Emptying(fake.admin(), 3)
     assert await emptying.look() == "nothing has moved yet"
     fake.nodes = [node(3, NodeCondition.DRAINING)]
-    assert await emptying.look() == "0 of 8 replicas given away; under way: t/0 (node 4: 100%)"
-    assert await emptying.look() == "2 of 8 replicas given away; under way: t/0 (node 4: 100%)"
+    assert await emptying.look() == "0 of 8 replicas moved; under way: t/0 (node 4: 100%)"
+    assert await emptying.look() == "2 of 8 replicas moved; under way: t/0 (node 4: 100%)"
     fake.moves = []
     left = await emptying.look()
     assert left is not None
-    assert "nothing moves now" in left
+    assert "nothing is moving" in left
     assert await emptying.look() is None
     fake.nodes = [node(3)]
     for _ in range(STALE_LOOKS - 1):
         await emptying.look()
-    with pytest.raises(CommandFailed, match="taken back into service"):
+    with pytest.raises(CommandFailed, match="returned it to service"):
         await emptying.look()
     fake.nodes = []
     assert await emptying.look() is None
@@ -201,13 +201,13 @@ async def test_controllers_vote() -> None:
     """Both must be so: what is wanted, and who votes; another wish of somebody is told."""
     fake = FakeAdmin([node(1), node(2), node(3)], voters=(1,))
     voting = Voting(fake.admin(), [1, 2, 3])
-    assert await voting.look() == "1, 2, 3 shall vote on the metadata, 1 do"
+    assert await voting.look() == "the metadata's voters are 1, and should be 1, 2, 3"
     fake.voters = (1, 2, 3)
     assert await voting.look() is None
     other = Voting(fake.admin(), [1, 2])
     for _ in range(STALE_LOOKS - 1):
         assert await other.look() is not None
-    with pytest.raises(CommandFailed, match="shall be 1, 2, 3 and not 1, 2"):
+    with pytest.raises(CommandFailed, match="now set to 1, 2, 3 and not 1, 2"):
         await other.look()
 
 

@@ -1,1 +1,6 @@
-"""The command line."""
+"""The `streamlog` command line, which parses arguments and prints results.
+
+`main` lists the commands, and `command` declares them. `remote` and `target` connect a command to a
+cluster, and `output` prints tables and JSON. Each subpackage holds one family of commands. The
+programs behind the larger commands are in `streamlog.tools`.
+"""

@@ -1,4 +1,4 @@
-"""`streamlog certs init|renew|show`. They work on files, and talk to no cluster."""
+"""The `streamlog certs` commands. They work on files and never contact a cluster."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ Days = Annotated[
 
 
 class Step(StrEnum):
-    """Of a rotation of the CAs, in order."""
+    """The steps of a CA rotation, in order."""
 
     TRUST = "trust"
     REISSUE = "reissue"

@@ -1,4 +1,4 @@
-"""Commands and groups of them, as they are declared: name, function, and lines to copy."""
+"""Declares commands and groups of commands, and registers them with typer."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from streamlog.cli.options import examples
 
 
 class Command:
-    """One command."""
+    """A command with its name, its handler and the examples for its help."""
 
     def __init__(self, name: str, handler: Callable[..., Any], *lines: str) -> None:
-        """Args:
-        name: as it is typed.
-        handler: carries it out; parameters `admin` and `target` are given by `on_cluster`.
-        lines: examples for its help.
+        """Declare a command.
+
+        Args:
+            name: The name that the user types.
+            handler: The function to run. `on_cluster` supplies its `admin` and `target` parameters.
+            lines: Example command lines for the help.
         """
         self._name, self._handler, self._lines = name, handler, lines
 
     def register(self, application: typer.Typer) -> None:
-        """Add it."""
+        """Add the command to `application`."""
         handler = self._handler
         if {"admin", "target"} & inspect.signature(handler).parameters.keys():
             from streamlog.cli.remote import on_cluster  # It loads asyncio.
@@ -33,13 +35,13 @@ class Command:
 
 
 class Group:
-    """Commands below one name, in the order of the help."""
+    """Commands under one name, in the order in which the help lists them."""
 
     def __init__(self, name: str, help_line: str, *commands: Command | Group) -> None:
         self._name, self._help_line, self._commands = name, help_line, commands
 
     def register(self, application: typer.Typer) -> None:
-        """Add it with its commands."""
+        """Add the group and its commands to `application`."""
         group = typer.Typer(help=self._help_line, no_args_is_help=True)
         for command in self._commands:
             command.register(group)

@@ -1,6 +1,6 @@
-"""What a shell offers on Tab: topics, groups and queues of the cluster, profiles, settings.
+"""Shell completion for topics, consumer groups, queues, profiles and settings.
 
-Whatever goes wrong, nothing is offered and nothing is said: somebody is typing.
+On any error, completion offers nothing and prints nothing, because the user is typing.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ from streamlog.model.settings.topic import TOPIC_SETTINGS
 Names = Callable[[Target], Awaitable[list[str]]]
 
 CLUSTER_TIMEOUT_S: Final = 0.5
-"""Longest time that somebody who typed Tab waits for the cluster."""
+"""How long a completion waits for the cluster."""
 
 
 def complete_topics(context: typer.Context, incomplete: str) -> list[str]:
-    """Topics of the cluster that the command line names so far."""
+    """Complete a topic name from the cluster that the command line selects."""
     taken = context.params.get("topics") or ()
     names = _asked(context, topics_of)
     return [name for name in names if name.startswith(incomplete) and name not in taken]
 
 
 def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
-    """Consumer groups of the cluster that the command line names so far."""
-    # Others choose these names, and a shell takes them unquoted.
+    """Complete a consumer group name from the cluster that the command line selects."""
+    # Other users choose these names, and the shell inserts them without quotes.
     names = (name for name in _asked(context, groups_of) if shlex.quote(name) == name)
     return [name for name in names if name.startswith(incomplete)]
 
 
 def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
-    """Queues of the cluster that the command line names so far."""
+    """Complete a queue name from the cluster that the command line selects."""
     return [name for name in _asked(context, queues_of) if name.startswith(incomplete)]
 
 
@@ -55,7 +55,7 @@ def _asked(context: typer.Context, names: Names) -> list[str]:
 
 
 async def _within(target: Target, names: Names) -> list[str]:
-    """Raises TimeoutError, OSError, ClientError."""
+    """Fetch the names within the timeout. Raises TimeoutError, OSError or ClientError."""
     from streamlog.client import Admin  # The import must not count against the timeout.
 
     del Admin
@@ -67,7 +67,6 @@ async def _within(target: Target, names: Names) -> list[str]:
 
 
 def complete_profiles(incomplete: str) -> list[str]:
-    """Names of profiles."""
     try:
         known = profiles.load(profiles.profiles_file(os.environ)).bootstraps
     except CommandFailed:
@@ -76,12 +75,12 @@ def complete_profiles(incomplete: str) -> list[str]:
 
 
 def complete_settings(incomplete: str) -> list[str]:
-    """Keys of topic settings with their equals sign."""
+    """Complete the key of a topic setting, followed by an equals sign."""
     return [f"{key}=" for key in sorted(TOPIC_SETTINGS) if key.startswith(incomplete)]
 
 
 def complete_keys(incomplete: str) -> list[str]:
-    """Keys of topic settings."""
+    """Complete the key of a topic setting."""
     return [key for key in sorted(TOPIC_SETTINGS) if key.startswith(incomplete)]
 
 

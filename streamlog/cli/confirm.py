@@ -1,4 +1,4 @@
-"""Asking before something is destroyed."""
+"""Asks for confirmation before a destructive change."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 async def confirm(question: str, *, yes: bool) -> None:
-    """Return when it may be done: `--yes` was given, or somebody at the terminal says so.
+    """Return if `--yes` was given or the user confirms at the terminal.
 
-    A script is never asked: what it feeds to a command is data, not consent. Raises CommandFailed
-    (no terminal), typer.Abort (the answer is no).
+    A script is never asked, because its input is data and not consent. Raises CommandFailed if
+    there is no terminal, and typer.Abort if the user declines.
     """
     if yes:
         return
@@ -28,8 +28,8 @@ async def confirm(question: str, *, yes: bool) -> None:
 
 
 async def answer_to(question: str) -> str:
-    """The line that is typed at the terminal; connections are served meanwhile, and Ctrl-C ends it."""
-    # On standard error: standard output may be JSON for a program.
+    """Ask a question and return the typed line. The event loop keeps running, and Ctrl-C works."""
+    # The question goes to standard error, because standard output may be JSON for a program.
     echo(f"{question} ", err=True, nl=False)
     loop, typed = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(sys.stdin, typed.set)

@@ -1,4 +1,4 @@
-"""`streamlog console`: the web console of a cluster, until Ctrl-C."""
+"""The `streamlog console` command, which serves the web console until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -136,7 +136,10 @@ def console(
 async def serving_console(
     endpoint: Endpoint, bootstrap: str, trust: Security, **options: Any
 ) -> AsyncIterator[str]:
-    """Until the block is left; gives its URL. `options` as of `Console`. Raises CommandFailed."""
+    """Serve the console for the duration of the block, and yield its URL.
+
+    `options` are passed to `Console`. Raises CommandFailed.
+    """
     from streamlog.adapters.http.asgi_server import serving
     from streamlog.tools.console.application import Console
 

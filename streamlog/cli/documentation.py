@@ -1,9 +1,9 @@
-"""Renders `docs/reference/commands.md` from the commands themselves.
+"""Generates `docs/reference/commands.md` from the commands' help.
 
-python -m streamlog.cli.documentation > docs/reference/commands.md
+    python -m streamlog.cli.documentation > docs/reference/commands.md
 
-What the commands have in common is told by hand in `docs/developers/command-line.md`. The options that are
-settings of a node are not repeated here: `docs/reference/configuration.md` has them.
+`docs/developers/command-line.md` describes what the commands have in common. Options that are node
+settings are left out, because `docs/reference/configuration.md` lists them.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ name with `-`, so that `retention.check.ms` becomes `--retention-check-ms`.
 """
 _SETTING_FLAGS: Final = frozenset(map(flag_of, NODE_SETTINGS))
 _SETTINGS_MANY: Final = 10
-"""A command with more options than this that are settings has all of them."""
+"""A command with more setting options than this is taken to have all node settings."""
 _EVERYWHERE: Final = frozenset({"--help"})
 _ADDED_BY_TYPER: Final = re.compile(r" +\[(?=required|default: |env var: )")
 
 
 def render() -> str:
-    """The whole page."""
+    """Return the whole page as Markdown."""
     root: Any = typer.main.get_command(build())
     commands = list(leaves(root))
     contents = [
@@ -49,7 +49,7 @@ def render() -> str:
 
 
 def leaves(command: Any, path: str = "streamlog") -> Iterator[tuple[str, Any]]:
-    """Every command that does something, with its name as it is typed, in the order of the help."""
+    """Yield the full name and the object of every runnable command, in the order of the help."""
     if not hasattr(command, "commands"):
         yield path, command
         return
@@ -73,7 +73,8 @@ def _section(path: str, command: Any) -> str:
         options = [each for each in options if each not in settings]
     connects = any(each.name == "profile" for each in options)
     if connects:
-        shared = CONNECTION_OPTIONS.keys() - {"user"}  # hidden, unless it is the command's own
+        # --user is hidden unless the command defines it.
+        shared = CONNECTION_OPTIONS.keys() - {"user"}
         options = [each for each in options if each.name not in shared]
     usage = " ".join([path, *(each.metavar or each.name.upper() for each in arguments)])
     usage += " [OPTIONS] [CONNECTION]" if connects else " [OPTIONS]"
@@ -96,7 +97,7 @@ def _section(path: str, command: Any) -> str:
 
 
 def _prose(text: str) -> str:
-    """Paragraphs, one line each; what is laid out stays so."""
+    """Put each paragraph on one line, and turn preformatted paragraphs into code blocks."""
     paragraphs = []
     for paragraph in text.split("\n\n"):
         laid_out = paragraph.startswith("\b\n")
@@ -109,7 +110,7 @@ def _prose(text: str) -> str:
 
 
 def _row(parameter: Any, context: Any) -> str | None:
-    """Names and meaning; None for what the help does not show."""
+    """Return the table row for a parameter, or None if the help hides it."""
     record = parameter.get_help_record(context)
     if record is None:
         return None

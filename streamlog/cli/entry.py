@@ -1,7 +1,7 @@
-"""The command `streamlog`, and the program of the nodes that it starts, wherever it is called.
+"""The entry point of the `streamlog` command, and of the node processes that it starts.
 
-The client library is installed with few dependencies, and its installation has this command too;
-whoever calls it then is told in one line what to install, and not by a traceback.
+An installation of only the client library has this command too, but lacks its dependencies. The
+command then prints one line that says what to install, instead of a traceback.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ import signal
 import sys
 
 HOME = __file__.rsplit("/", 3)[0]
-"""The folder that `streamlog` is in, and most often all that it needs."""
+"""The directory that contains the `streamlog` package, and usually its dependencies."""
 OWN = ("streamlog", "replication", "consumer_groups")
 INSTALL = "In a clone of streamlog, run: pip install '.[all]'"
 
 
 def main() -> None:
-    """Run the command line, if everything it needs is there; else exit with 1."""
+    """Run the command line, or exit with code 1 if a dependency is missing."""
     if sys.argv[1:2] == ["server"]:
-        # The first second goes into imports. What a node is told meanwhile waits until it listens:
-        # SIGHUP would end it, and SIGTERM would be lost on one that is process 1.
+        # Imports take about a second, so block signals until the node has its handlers. Otherwise
+        # SIGHUP would end it, and SIGTERM would be lost if it is process 1.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGINT, signal.SIGTERM})
     _prefer_what_is_installed()
     try:
@@ -30,7 +30,7 @@ def main() -> None:
         if missing in ("", *OWN):
             raise
         sys.exit(f"error: the command line needs {missing}, which is not installed. {INSTALL}")
-    except KeyboardInterrupt:  # before `main` could say so itself
+    except KeyboardInterrupt:  # `main` cannot handle it yet.
         from streamlog.model.command_failure import EXIT_INTERRUPTED
 
         sys.exit(EXIT_INTERRUPTED)
@@ -38,7 +38,7 @@ def main() -> None:
 
 
 def _prefer_what_is_installed() -> None:
-    """A user's `queue.py`, which PYTHONPATH leads to, must not pass for the standard library's."""
+    """Reorder `sys.path` so that a user's module, such as `queue.py`, cannot shadow a standard one."""
     library = os.__file__.rsplit("/", 1)[0]
     first = [library, f"{library}/lib-dynload", HOME]
     sys.path[:] = [*first, *(folder for folder in sys.path if folder not in first)]

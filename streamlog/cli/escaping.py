@@ -1,4 +1,4 @@
-"""Keeps a terminal from obeying control characters in what a user wrote."""
+"""Escapes control characters in user data, so that a terminal does not interpret them."""
 
 from __future__ import annotations
 

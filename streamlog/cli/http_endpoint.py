@@ -1,4 +1,4 @@
-"""Where a command serves HTTP: its options, and the socket. Functions raise CommandFailed."""
+"""The options and the socket of commands that serve HTTP. Failures raise CommandFailed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ KeyFile = Annotated[
 
 
 class Endpoint(NamedTuple):
-    """`https`: the files of a certificate and its key."""
+    """An address to serve HTTP on. `https` holds the certificate and key files, if any."""
 
     host: str
     port: int
@@ -33,7 +33,7 @@ class Endpoint(NamedTuple):
 
     @classmethod
     def of(cls, bind: str, cert_file: Path | None, key_file: Path | None) -> Endpoint:
-        """Of the three options."""
+        """Build an endpoint from `--bind`, `--https-cert-file` and `--https-key-file`."""
         from streamlog.client.connections.credential_files import read_file
 
         if (address := split_address(bind)) is None:
@@ -55,11 +55,11 @@ class Endpoint(NamedTuple):
 
     @property
     def is_exposed(self) -> bool:
-        """Other machines may reach it."""
+        """Whether other machines may be able to connect."""
         return not is_loopback(self.host)
 
     def listen(self) -> socket.socket:
-        """The caller closes it."""
+        """Open the listening socket, which the caller must close."""
         family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
         try:
             listener = socket.create_server((self.host, self.port), family=family)
@@ -67,18 +67,19 @@ class Endpoint(NamedTuple):
             why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
             how = "choose another address with --bind"
             raise CommandFailed(f"cannot listen at {self.host}:{self.port}: {why}; {how}") from None
-        # Connections inherit it. Without it each answer would wait 40 ms between its head and its body.
+        # Connections inherit this option. Without it, each response would stall for 40 ms between
+        # its headers and its body.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return listener
 
     def url(self, listener: socket.socket) -> str:
-        """With the port that the listener got."""
+        """Return the URL with the port that the listener is actually bound to."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{'https' if self.https else 'http'}://{host}:{listener.getsockname()[1]}"
 
 
 def lacking_extra(extra: str, *modules: str) -> str:
-    """What to install, for the server and these modules; empty: nothing."""
+    """Return an install hint if the HTTP server or one of `modules` is missing, or else ""."""
     from streamlog.client.extras import require_extra
 
     try:

@@ -1,8 +1,8 @@
-"""`streamlog`, the command, with its sub-commands.
+"""The `streamlog` command and its table of subcommands.
 
-Each has `register(application)`, which adds a command or a group of commands. Only the module of the
-command that is called is imported, and it imports what is heavy (gRPC, the node) inside its
-functions: a command, its help and each node start quickly.
+Each subcommand has a `register(application)` that adds a command or a group of commands. Only the
+module of the called command is imported. That module imports slow dependencies, such as gRPC and
+the node, inside its functions, so that commands, help and nodes start quickly.
 """
 
 from __future__ import annotations
@@ -63,8 +63,7 @@ COMMANDS: Final = {
     "log": "log.commands:LOG",
     "version": "version:COMMAND",
 }
-"""Modules below `streamlog.cli`, or objects in them, by the names of their commands, in the order of
-the help."""
+"""Maps each command to a module below `streamlog.cli`, or to an object in one, in help order."""
 COMPLETION_VARIABLE: Final = "_STREAMLOG_COMPLETE"
 """A shell sets this when it asks for completions. The typed words are then not in `sys.argv`."""
 USAGE_ERROR = cast("type[Exception]", typer.BadParameter.__mro__[1])
@@ -72,14 +71,14 @@ USAGE_ERROR = cast("type[Exception]", typer.BadParameter.__mro__[1])
 
 
 def show_version(asked: bool) -> None:
-    """Print the version and end, when the option was given."""
+    """Print the version and exit if `--version` was given."""
     if asked:
         typer.echo(SOFTWARE)
         raise typer.Exit
 
 
 def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
-    """The application with these of its commands."""
+    """Return an application that has the named commands."""
     application = typer.Typer(
         name="streamlog",
         help="A partitioned, replicated event-streaming log.",
@@ -137,7 +136,7 @@ def _drop_unused_options(application: typer.Typer, words: Sequence[str]) -> None
 
 
 def main() -> None:
-    """Run the command that the arguments name; `failure` has the exit codes."""
+    """Run the command that the arguments name, and exit with a code from `command_failure`."""
     # gRPC's C core writes notes of its own to stderr unless it is told not to.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     have_streams()
@@ -156,11 +155,11 @@ def main() -> None:
     except KeyboardInterrupt:
         code = EXIT_INTERRUPTED
     except SystemExit as end:
-        # The library exits by itself when nobody reads, and has put another stream there then.
+        # Typer exits by itself on a closed pipe, and replaces `sys.stdout` when it does.
         code = end.code if sys.stdout is output else EXIT_CLOSED_PIPE
     except BrokenPipeError:
         code = EXIT_CLOSED_PIPE
-    except OSError as error:  # the disk that the output goes to is full, for one
+    except OSError as error:  # For example, the output's disk is full.
         echo(f"error: {error}", err=True)
         code = EXIT_FAILED
     try:
@@ -168,7 +167,8 @@ def main() -> None:
     except OSError:
         abandon_output(output)
     if code and "grpc" in sys.modules:
-        # What failed may still hold a channel, and gRPC hangs when the last one goes at the very end.
+        # A failed command may still hold a channel. gRPC hangs if its last channel is released
+        # during interpreter shutdown.
         from streamlog.client.connections.process import await_grpc_end
 
         await_grpc_end()
@@ -177,7 +177,7 @@ def main() -> None:
 
 
 def _wrong_usage(error: BaseException) -> int:
-    """One line: what is wrong, and where to read on. A group without a command shows its help."""
+    """Print a usage error on one line, or the help if a group was called without a command."""
     message = error.format_message() if hasattr(error, "format_message") else str(error)
     context = getattr(error, "ctx", None)
     if type(error).__name__ == "NoArgsIsHelpError":
@@ -185,7 +185,7 @@ def _wrong_usage(error: BaseException) -> int:
         return EXIT_USAGE
     command = context.command_path if context is not None else "streamlog"
     message = " ".join(message.split()).rstrip(".")
-    message = message.replace(": Value error, ", ": ", 1)  # what some versions of typer put there
+    message = message.replace(": Value error, ", ": ", 1)  # Some versions of typer add this.
     if command.endswith(" outbox") and "extra argument" in message:  # It may be a password.
         message = "extra arguments; give the DSN as one value: --dsn 'host=db dbname=shop'"
     echo(f"error: {redact_urls(message)}; see '{command} --help'", err=True)

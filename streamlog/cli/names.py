@@ -1,4 +1,4 @@
-"""The names of topics, groups and queues: which there are, and which one somebody may have meant."""
+"""Lists the names of topics, consumer groups and queues, and suggests names for typos."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NO_QUEUES: Final = "there are no queues; make one with 'streamlog queue create {
 
 
 async def topics_of(target: Target) -> list[str]:
-    """Every topic of the cluster. Raises ClientError."""
+    """Return the names of all topics. Raises ClientError."""
     from streamlog.client import Admin
 
     async with Admin(**target.connection()) as admin:
@@ -24,7 +24,7 @@ async def topics_of(target: Target) -> list[str]:
 
 
 async def groups_of(target: Target) -> list[str]:
-    """Every consumer group of the cluster. Raises ClientError."""
+    """Return the names of all consumer groups. Raises ClientError."""
     from streamlog.client import Admin
 
     async with Admin(**target.connection()) as admin:
@@ -32,7 +32,7 @@ async def groups_of(target: Target) -> list[str]:
 
 
 async def queues_of(target: Target) -> list[str]:
-    """Every queue of the cluster. Raises ClientError."""
+    """Return the names of all queues. Raises ClientError."""
     from streamlog.client import Admin
 
     async with Admin(**target.connection()) as admin:
@@ -40,7 +40,7 @@ async def queues_of(target: Target) -> list[str]:
 
 
 def hint(kind: str, name: str, known: Sequence[str]) -> str:
-    """What to say about a name that is not there: names like it, else how to go on."""
+    """Return advice for an unknown name: similar names if there are any, or else a command."""
     if near := nearest(name, known):
         return f"did you mean {' or '.join(map(repr, near))}?"
     none = {"topic": NO_TOPICS, "group": NO_GROUPS, "queue": NO_QUEUES}

@@ -1,4 +1,4 @@
-"""The options and arguments that several commands have, and what their help has in common."""
+"""Options, arguments and help fragments that several commands share."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from typing import Annotated, Any
 import typer
 
 PARTITIONS_MAX = 10_000
-"""Of a topic."""
+"""The most partitions that a topic can have."""
 REPLICAS_MAX = 7
-"""Of a partition."""
+"""The most replicas that a partition can have."""
 RATE_MAX = 10_000_000
-"""Records a second that somebody may ask for."""
+"""The highest rate per second that an option accepts."""
 TIMEOUT_S_MAX = 10_000_000
 ID_MAX = 2**31 - 1
-"""Of a node, and of a partition."""
+"""The highest node id or partition number."""
 
 
 def whole_number(low: int, high: int | None = None) -> Callable[[str | int], int]:
-    """A parser of whole numbers from `low` to `high`, whose refusal names value and range."""
+    """Return a parser for integers from `low` to `high`. Its error names the value and the range."""
     allowed = f"{low} or more" if high is None else f"{low} to {high}"
 
     def parse(text: str | int) -> int:
-        if isinstance(text, int):  # a default
+        if isinstance(text, int):  # Typer also passes defaults through the parser.
             return text
         if re.fullmatch(r"-?[0-9]{1,19}", text):
             number = int(text)
@@ -36,12 +36,12 @@ def whole_number(low: int, high: int | None = None) -> Callable[[str | int], int
 
 
 def examples(*lines: str) -> str:
-    """The end of a command's help: lines to copy."""
+    """Format example command lines for the end of a command's help."""
     return "\n".join(["\b", "Examples:", *(f"  {line}" for line in lines)])
 
 
 def fields(letters: Mapping[str, str]) -> str:
-    """A part of a command's help: the fields of its templates, and what else stands in them."""
+    """Format the fields and escapes of `--format` templates for a command's help."""
     rows = {f"%{letter}": meaning for letter, meaning in letters.items()}
     rows |= {
         "%%": "percent",
@@ -56,17 +56,17 @@ def fields(letters: Mapping[str, str]) -> str:
 def number_option(
     *names: str, low: int = 1, high: int | None = None, metavar: str = "N", meaning: str
 ) -> Any:
-    """An option that takes a whole number."""
+    """Return an option that takes an integer from `low` to `high`."""
     return typer.Option(*names, metavar=metavar, parser=whole_number(low, high), help=meaning)
 
 
 def number_argument(metavar: str, *, low: int = 1, high: int, meaning: str) -> Any:
-    """An argument that is a whole number."""
+    """Return an argument that is an integer from `low` to `high`."""
     return typer.Argument(metavar=metavar, parser=whole_number(low, high), help=meaning)
 
 
 def timeout_option(meaning: str) -> Any:
-    """`--timeout`, with what it bounds."""
+    """Return a `--timeout` option with the help text `meaning`."""
     return number_option("--timeout", low=0, high=TIMEOUT_S_MAX, metavar="SECONDS", meaning=meaning)
 
 

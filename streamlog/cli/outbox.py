@@ -1,4 +1,4 @@
-"""`streamlog outbox`: its options."""
+"""The `streamlog outbox` command."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
-"""How commands print what they found: a table for people, JSON for programs, from the same rows.
+"""Prints the results of commands as a table or as JSON, from the same rows.
 
-A row holds what programs get: plain values, with the unit at the end of the name (`size_bytes`,
-`lag_seconds`, `committed_at_ms`). People read the same value with its unit in the cell. Where they
-shall read something else, the value is a `Cell`, and columns that only programs need are left out of
-the table by naming the others.
+A row holds the plain values that JSON shows. The end of a column's name gives its unit, as in
+`size_bytes`, `lag_seconds` and `committed_at_ms`, and a table shows the value with that unit. A
+`Cell` gives a value a different text in tables. To keep a column out of the table, list the other
+columns.
 
-A table is never cut to the width of the terminal: `streamlog topic list | grep` sees whole names.
+A table is never truncated to the terminal's width, so `streamlog topic list | grep` sees whole
+names.
 """
 
 from __future__ import annotations
@@ -21,19 +22,19 @@ import typer
 
 from streamlog.cli.escaping import printable, printable_lines
 
-# The doctor shares these; commands take all their wording from here.
+# These are shared with the doctor. Commands import them from this module.
 from streamlog.model.text import counted as counted  # noqa: PLC0414
 from streamlog.model.text import duration_text as duration_text  # noqa: PLC0414
 from streamlog.model.text import size_text as size_text  # noqa: PLC0414
 
 PARTITIONS_NAMED_MAX: Final = 8
-"""Of one topic, in one cell."""
+"""How many partitions of one topic a cell lists."""
 
 Row = Mapping[str, Any]
 
 
 class Output(StrEnum):
-    """Forms of output."""
+    """The output formats of most commands."""
 
     TABLE = "table"
     JSON = "json"
@@ -46,16 +47,16 @@ OutputOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """A value that people read in other words than programs."""
+    """A value that appears differently in a table than in JSON."""
 
     value: Any
-    """In JSON."""
+    """The value in JSON."""
     text: Any
-    """In a table."""
+    """The value in a table."""
 
 
 def echo(text: str, *, err: bool = False, nl: bool = True) -> None:
-    """Print lines that may quote what others wrote: names, records, errors."""
+    """Print text with its control characters escaped, because it may quote untrusted data."""
     typer.echo(printable_lines(text), err=err, nl=nl)
 
 
@@ -67,13 +68,13 @@ def note(text: str) -> None:
 def show(
     rows: Sequence[Row], output: Output, *, none: str, columns: Sequence[str] | None = None
 ) -> None:
-    """Print rows of the same columns.
+    """Print rows that all have the same columns.
 
     Args:
-        rows: what programs get.
-        output: form.
-        none: what people read when there are no rows.
-        columns: of the table; default: all.
+        rows: The rows, as JSON shows them.
+        output: The output format.
+        none: The text that replaces an empty table.
+        columns: The columns of the table. The default is all of them.
     """
     if output is Output.JSON:
         show_json(rows)
@@ -82,7 +83,7 @@ def show(
 
 
 def say(text: str, content: Any, output: Output) -> None:
-    """Print a text for people, or the same content for programs."""
+    """Print `text`, or `content` if the output format is JSON."""
     if output is Output.JSON:
         show_json(content)
     else:
@@ -95,12 +96,12 @@ def show_json(content: Any) -> None:
 
 
 def json_line(content: Any) -> str:
-    """One JSON document in one line, for output that goes on."""
+    """Return a JSON document on one line, for streaming output."""
     return json.dumps(content, separators=(",", ":"), default=_value)
 
 
 def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
-    """Each column as wide as its widest value; at least one row. Default: all columns."""
+    """Format at least one row as a table, with all columns unless `columns` is given."""
     texts = []
     for name in columns or rows[0]:
         heading, form = _form_of(name)
@@ -109,7 +110,7 @@ def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
 
 
 def aligned(columns: Iterable[Sequence[str]]) -> str:
-    """Columns of texts side by side; a cell stays in its line."""
+    """Align columns of text side by side. Line breaks within a cell are escaped."""
     texts = []
     for column in columns:
         cells = list(map(printable, column))
@@ -119,7 +120,7 @@ def aligned(columns: Iterable[Sequence[str]]) -> str:
 
 
 def log_words(row: Row) -> str:
-    """What people read, for a line in a log: size=1.50MiB lag=4."""
+    """Format a row for a log line, as in `size=1.50MiB lag=4`."""
     words = []
     for name, value in row.items():
         heading, form = _form_of(name)
@@ -128,14 +129,14 @@ def log_words(row: Row) -> str:
 
 
 def time_text(unix_ms: int) -> str:
-    """ISO 8601 in UTC, to the second; empty for 0."""
+    """Format a time as ISO 8601 in UTC, to the second. The time 0 gives an empty string."""
     if not unix_ms:
         return ""
     return datetime.fromtimestamp(unix_ms / 1_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def partitions_text(pairs: Iterable[tuple[str, int]]) -> str | None:
-    """orders:0,1,2 late:0; None when there are none."""
+    """Format partitions as in `orders:0,1,2 late:0`, or return None if there are none."""
     by_topic: dict[str, list[int]] = {}
     for topic, partition in pairs:
         by_topic.setdefault(topic, []).append(partition)
@@ -154,11 +155,11 @@ _UNITS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
     "_seconds": ("_time", lambda seconds: duration_text(seconds * 1_000)),
     "_records": ("", str),
 }
-"""By the end of a column's name: what the heading has instead, and how people read the values."""
+"""Maps the suffix of a column's name to its replacement in the heading and to a formatter."""
 
 
 _HEADINGS: Final = {"let_go": "deleted", "positions": "offsets"}
-"""Today's words, where programs know an older name."""
+"""Table headings for the JSON fields that keep an older name for compatibility."""
 
 
 def _form_of(name: str) -> tuple[str, Callable[[Any], str]]:
@@ -185,7 +186,7 @@ def _text(value: object, form: Callable[[Any], str] = str) -> str:
 
 
 def _value(cell: object) -> Any:
-    """What JSON does not know."""
+    """Convert a `Cell` for `json.dumps`."""
     if isinstance(cell, Cell):
         return cell.value
     raise TypeError(f"{type(cell).__name__} has no form in JSON")

@@ -1,4 +1,4 @@
-"""Partitions as people name them on a command line, and where places lie in their logs."""
+"""Parses the partitions that `--topic` selects, and resolves positions in them to offsets."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 _NUMBERS: Final = re.compile(r"([0-9]{1,10})(?:-([0-9]{1,10}))?")
 
 Pair = tuple[str, int]
-"""Topic and partition."""
+"""A topic and a partition number."""
 Offsets = dict[Pair, int]
 Bounds = Mapping[Pair, tuple[int, int]]
-"""Where logs begin and end, exclusive."""
+"""The start offset and the exclusive end offset of each partition."""
 
 Topics = Annotated[
     list[str] | None,
@@ -40,7 +40,7 @@ Topics = Annotated[
 
 
 def parse_topics(texts: Iterable[str]) -> list[TopicChoice]:
-    """What `--topic` says. Raises CommandFailed, also for a topic that is named twice."""
+    """Parse the values of `--topic`. Raises CommandFailed if one is invalid or repeats a topic."""
     choices: dict[str, TopicChoice] = {}
     for text in texts:
         topic, colon, tail = text.partition(":")
@@ -72,8 +72,10 @@ def _no_choice(text: str) -> CommandFailed:
 
 
 async def pairs_of(admin: Admin, choices: Iterable[TopicChoice]) -> list[Pair]:
-    """The partitions that were chosen, by topic as given and number. Raises CommandFailed for one
-    that is not there, ClientError."""
+    """Return the selected partitions, with the topics in the given order.
+
+    Raises CommandFailed if a partition does not exist, or ClientError.
+    """
     pairs: list[Pair] = []
     for choice in choices:
         described = await admin.describe_topic(choice.topic)
@@ -88,14 +90,14 @@ async def pairs_of(admin: Admin, choices: Iterable[TopicChoice]) -> list[Pair]:
 
 
 async def bounds_of(admin: Admin, pairs: Sequence[Pair]) -> Bounds:
-    """Where the logs begin and end now. Raises ClientError, ValueError."""
+    """Return each partition's current start and end. Raises ClientError or ValueError."""
     from streamlog.client.operate import places
 
     return await places.bounds_of(admin, pairs)
 
 
 async def offsets_at(admin: Admin, target: Target, place: Place, bounds: Bounds) -> Offsets:
-    """The place in each log; an offset may lie outside of it. Raises ClientError."""
+    """Resolve a position to an offset in each log, possibly out of range. Raises ClientError."""
     from streamlog.client import Consumer
     from streamlog.client.operate import places
 

@@ -1,4 +1,4 @@
-"""`streamlog profile`: names for clusters, so that commands need no addresses."""
+"""The `streamlog profile` commands, which save connection settings under a name."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def create(
 
 
 def _checked(texts: dict[str, str]) -> dict[str, str]:
-    """With absolute paths, if a client can be made of them. Raises CommandFailed."""
+    """Validate the security options, and make their paths absolute. Raises CommandFailed."""
     if not texts:
         return texts
     from streamlog.client.connections.credential_files import located

@@ -1,4 +1,4 @@
-"""Profiles: names for the addresses of clusters, kept in a file of the user.
+"""Reads and writes the user's file of profiles, which are named connection settings.
 
     current = "staging"
 
@@ -7,8 +7,8 @@
     ca_file = "/etc/streamlog/ca.crt"
     token_file = "/home/alice/staging.key"
 
-Invariant: the file is whole at any time, whoever kills whom: it is written beside its place, and
-then renamed. It names the files of secrets, and holds none.
+Invariant: the file is always complete, because it is written under a temporary name and then
+renamed. It holds the paths of secrets, but never the secrets themselves.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _NAME: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTERS_MAX -
 
 @dataclass(frozen=True, slots=True)
 class Profiles:
-    """What the file says.
+    """The contents of the profiles file.
 
     In a file that was edited by hand, `current` may name no profile. Commands that need the current
     profile then fail, and `streamlog profile use` can still correct it.
@@ -43,10 +43,10 @@ class Profiles:
     """Addresses ("host:port,host:port") by name."""
     current: str | None = None
     security: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """Of the profiles that have any, by SECURITY_KEYS."""
+    """The TLS and login options of each profile that has any, keyed as in SECURITY_KEYS."""
 
     def bootstrap(self, name: str) -> str:
-        """The addresses of a profile. Raises CommandFailed, with the names that are like it."""
+        """Return a profile's addresses. Raises CommandFailed, with similar names, if it is unknown."""
         if name in self.bootstraps:
             return self.bootstraps[name]
         near = get_close_matches(name, self.bootstraps, n=3)
@@ -61,18 +61,18 @@ class Profiles:
     def with_profile(
         self, name: str, bootstrap: str, *, use: bool, security: Mapping[str, str] | None = None
     ) -> Profiles:
-        """With one more, or another value of it; the first one becomes the current one."""
+        """Return a copy with a profile added or replaced. The first profile becomes current."""
         current = name if use or self.current is None else self.current
         secured = self._security_without(name) | ({name: security} if security else {})
         return Profiles({**self.bootstraps, name: bootstrap}, current, secured)
 
     def using(self, name: str) -> Profiles:
-        """With another current one. Raises CommandFailed."""
+        """Return a copy in which `name` is current. Raises CommandFailed if it is unknown."""
         self.bootstrap(name)
         return replace(self, current=name)
 
     def without(self, name: str) -> Profiles:
-        """With one less. Raises CommandFailed."""
+        """Return a copy without the profile. Raises CommandFailed if it is unknown."""
         self.bootstrap(name)
         rest = {each: value for each, value in self.bootstraps.items() if each != name}
         return Profiles(
@@ -84,7 +84,7 @@ class Profiles:
 
 
 def check_name(name: str) -> str:
-    """The name when it may be one. Raises CommandFailed."""
+    """Return the name if it is a valid profile name. Raises CommandFailed otherwise."""
     if not _NAME.fullmatch(name):
         raise CommandFailed(
             f"the profile name {name!r} is not allowed: 1 to {NAME_CHARACTERS_MAX} characters of"
@@ -95,7 +95,7 @@ def check_name(name: str) -> str:
 
 
 def profiles_file(environment: Mapping[str, str]) -> Path:
-    """Where the profiles are kept.
+    """Return the path of the profiles file.
 
     A relative XDG_CONFIG_HOME is ignored, as the XDG base directory specification asks.
     """
@@ -140,7 +140,7 @@ def load(path: Path) -> Profiles:
 
 
 def _named_tables(tables: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """TOML reads [profiles.eu.prod] as nested tables. It stands for the profile "eu.prod"."""
+    """Yield each profile by name. TOML nests [profiles.eu.prod], which here means "eu.prod"."""
     for name, value in tables.items():
         if not isinstance(value, dict) or not value:
             yield prefix + name, value
@@ -219,7 +219,7 @@ def save(path: Path, profiles: Profiles) -> None:
 
 
 def _quoted(text: str) -> str:
-    """A basic string of TOML."""
+    """Quote a text as a TOML basic string."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return (
         '"'

@@ -1,7 +1,6 @@
-"""Texts on the terminal that replace each other: how far a long command is, what somebody watches.
+"""Status lines and progress displays that update in place on a terminal.
 
-Only on a terminal: what is piped or logged holds nothing that moves, but now and then why nothing
-does.
+Without a terminal they print nothing, except for an occasional note on why a command is stalled.
 """
 
 from __future__ import annotations
@@ -22,19 +21,21 @@ if TYPE_CHECKING:
 
 PAUSE_S: Final = 1.0
 TROUBLE_AFTER_S: Final = 5.0
-"""Hiccups that pass sooner are not told."""
+"""Problems that pass within this time are not reported."""
 TOLD_EVERY_S: Final = 30.0
-"""Where there is no terminal."""
+"""How often a lasting problem is reported when there is no terminal."""
 
 
 class StatusLine:
-    """A text that the next one replaces; a context manager."""
+    """A context manager that shows a text and replaces it with each update."""
 
     def __init__(self, *, shown: bool | None = None, is_result: bool = False) -> None:
-        """Args:
-        shown: default: on a terminal.
-        is_result: it goes to standard output, as many lines as fit, and the last text stays;
-            default: a line on standard error that is gone in the end.
+        """Create a status line.
+
+        Args:
+            shown: Whether to show anything. The default is to do so on a terminal.
+            is_result: Show as many lines as fit on standard output, and leave the last text there.
+                By default, one line appears on standard error and is erased at the end.
         """
         self._shown = sys.stderr.isatty() if shown is None else shown
         self._is_result = is_result
@@ -66,7 +67,7 @@ class StatusLine:
             self._live.stop()
 
     def show(self, text: str) -> None:
-        """Show it instead of what was there; nothing where there is no terminal."""
+        """Replace the displayed text. This does nothing if the status line is not shown."""
         if self._live is not None:
             from rich.text import Text
 
@@ -76,14 +77,16 @@ class StatusLine:
 
 
 class Progress:
-    """Counts records and bytes; an asynchronous context manager around the work."""
+    """An asynchronous context manager that counts records and bytes and shows the rates."""
 
     def __init__(self, total: int | None = None, *, shown: bool | None = None) -> None:
-        """`total`: records, when that is known. `shown`: default: on a terminal."""
+        """Expect `total` records, if that is known. `shown` defaults to true on a terminal."""
         self.records = 0
         self.size_bytes = 0
         self.trouble: Callable[[], object] = lambda: None
-        """Why nothing goes on, asked once a second; None: it does. Told without a terminal, too."""
+        """Returns why the work is stalled, or None. It is called once per second, and its result is
+        reported even without a terminal.
+        """
         self._total = total
         self._shown = sys.stderr.isatty() if shown is None else shown
         self._status = StatusLine(shown=self._shown)
@@ -93,7 +96,7 @@ class Progress:
 
     @property
     def seconds(self) -> float:
-        """Since the beginning."""
+        """The time since the work began."""
         return time.monotonic() - self._began_s
 
     async def __aenter__(self) -> Self:
@@ -133,7 +136,7 @@ class Progress:
             self._status.show(line)
 
     def line(self, now_s: float) -> str:
-        """What is shown, with the rates since it was shown last."""
+        """Return the progress line, with the rates since the previous call."""
         before_s, records, size_bytes = self._last
         self._last = (now_s, self.records, self.size_bytes)
         passed_s = max(now_s - before_s, 1e-9)

@@ -1,4 +1,4 @@
-"""What the commands that talk to a cluster share: where it is, and how failures are told."""
+"""Connects commands to a cluster, runs them, and turns client errors into messages."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ ResultT = TypeVar("ResultT")
 
 CONNECT_TIMEOUT_S: Final = 5.0
 PATIENCE_MS: Final = 10_000
-"""How long a command asks again while leaders are elected; somebody waits at the terminal."""
+"""How long a command retries, for example during an election. It is short because a user is
+waiting.
+"""
 SUGGESTION_TIMEOUT_S: Final = 2.0
 
 CONNECTION_OPTIONS: Final = {
@@ -68,12 +70,15 @@ CONNECTION_OPTIONS: Final = {
     ],
 }
 _LOGIN: Final = Annotated[str | None, security.option("user", "--login", hidden=True)]
-"""In place of `--user`, for a command that has one of its own."""
+"""The option that replaces `--user` in a command that has a `--user` of its own."""
 
 
 def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
-    """A command's function as typer is to see it: with the connection options in place of its
-    parameters `target`, the cluster, and `admin`, an administrator of it, which a coroutine takes."""
+    """Wrap a command so that typer sees the connection options in place of two parameters.
+
+    The parameter `target` receives the cluster. The parameter `admin` receives an `Admin` for it,
+    and a command that takes `admin` must be a coroutine function.
+    """
     parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
     options: dict[str, Any] = dict(CONNECTION_OPTIONS)
     if "user" in parameters:
@@ -110,8 +115,10 @@ def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
 
 
 class _Unreached:
-    """In place of an administrator: what is wrong with the command line is told before what is wrong
-    with the cluster, which is told when the cluster is asked."""
+    """Stands in for the `Admin` of an unreachable cluster, and raises the failure on first use.
+
+    This lets a command report a usage error before it reports the connection error.
+    """
 
     def __init__(self, failure: CommandFailed) -> None:
         self._failure = failure
@@ -133,14 +140,14 @@ async def _administer(
 
 
 def policy() -> CallPolicy:
-    """How long a command tries."""
+    """Return the timeouts that commands use."""
     from streamlog.client.connections.cluster_metadata import CallPolicy
 
     return CallPolicy(request_timeout_ms=PATIENCE_MS, total_timeout_ms=PATIENCE_MS)
 
 
 def admin_of(target: Target) -> Admin:
-    """An administrator of the cluster, with the patience of a command."""
+    """Return an `Admin` for the cluster, with the timeouts of a command."""
     from streamlog.client import Admin
 
     return Admin(**target.connection(), policy=policy())
@@ -154,32 +161,32 @@ def client_of(target: Target, **changes: Any) -> Client:
 
 
 def run(work: Coroutine[Any, Any, ResultT], target: Target, *, reach: bool = True) -> ResultT:
-    """Run a command's work; what goes wrong becomes one line and an exit code.
+    """Run a command's coroutine, and turn its errors into CommandFailed.
 
-    `reach`: see at first whether anybody listens at all.
+    With `reach`, first check that some node accepts connections.
     """
     try:
         return _run(work, target, reach)
     finally:
-        work.close()  # Ctrl-C may have come before it began
+        work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
 def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> ResultT:
     from streamlog.client import ClientError, GroupUnknown, QueueUnknown, TopicUnknown
     from streamlog.client.connections.process import on_loop_error
 
-    # What the client logs for applications the commands say in words of their own.
+    # Commands print their own messages, so suppress the client's log output.
     logging.getLogger("streamlog.client").addHandler(logging.NullHandler())
 
     terminated = False
 
     async def main() -> ResultT:
-        # A command may have several loops, one after the other.
+        # A command may run several event loops in turn, and each needs these handlers.
         loop, task = asyncio.get_running_loop(), asyncio.current_task()
         loop.set_exception_handler(on_loop_error)
 
         def terminate() -> None:
-            """The first SIGTERM ends the work in order, as Ctrl-C does; a second one at once."""
+            """Cancel the work gracefully, as Ctrl-C does. A second SIGTERM ends the process."""
             nonlocal terminated
             terminated = True
             loop.remove_signal_handler(signal.SIGTERM)
@@ -202,7 +209,7 @@ def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> Res
     try:
         return asyncio.run(main())
     except asyncio.CancelledError:
-        if terminated:  # The loop has restored what the signal does by default.
+        if terminated:  # The signal's default action is back in place.
             signal.raise_signal(signal.SIGTERM)
         raise
     except ClientError as error:
@@ -212,7 +219,7 @@ def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> Res
 
 
 def _told(error: ClientError, target: Target) -> CommandFailed:
-    """The error, with what to look at where the cluster is at fault."""
+    """Convert a client error to CommandFailed, with advice if the cluster is at fault."""
     from streamlog.client import ConnectionLost, TlsFailed
     from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
 
@@ -241,13 +248,13 @@ def _told(error: ClientError, target: Target) -> CommandFailed:
 
 
 def _named(error: ClientError) -> str:
-    """The topic, group or queue that a message names first."""
+    """Return the first quoted name in the error's message."""
     quoted = re.search("'([^']+)'", error.message)
     return "" if quoted is None else quoted[1]
 
 
 async def _suggestion(kind: str, error: ClientError, target: Target) -> str:
-    """Names that are like the unknown one; empty when the cluster does not tell."""
+    """Return a hint about an unknown name, or "" if the names cannot be listed."""
     from streamlog.client import ClientError
 
     name = _named(error)
@@ -260,9 +267,9 @@ async def _suggestion(kind: str, error: ClientError, target: Target) -> str:
 
 
 async def _reach(target: Target) -> None:
-    """See at once, not after all the patience of the client, when nobody listens at all.
+    """Fail fast if no node accepts connections, instead of waiting for the client's retries.
 
-    Raises CommandFailed with what each address said.
+    Raises CommandFailed with the error of each address.
     """
     failures = []
     for address in target.addresses:

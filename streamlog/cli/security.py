@@ -1,4 +1,4 @@
-"""TLS and the login of a command: from its options, else the variables, else the profile."""
+"""Resolves a command's TLS and login settings from options, variables and the profile."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ if TYPE_CHECKING:
 
 
 def flag_of(key: str) -> str:
-    """The option for an argument of `Security`."""
+    """Return the option name for an argument of `Security`."""
     return f"--{key.replace('_', '-')}"
 
 
 def option(key: str, *flags: str, hidden: bool = False) -> Any:
-    """That option, for typer."""
+    """Return the typer option for an argument of `Security`."""
     metavar = {"tls": None, "user": "NAME", "mechanism": "NAME"}.get(key, "FILE")
     flags = flags or (flag_of(key),)
     return typer.Option(*flags, metavar=metavar, help=MEANINGS[key], hidden=hidden)
 
 
 def texts_of(options: Mapping[str, Any]) -> dict[str, str]:
-    """Those of the options that were given."""
+    """Return the security options that were given, as text."""
     given = {key: options[key] for key in MEANINGS if options.get(key) not in (None, False)}
     return {key: "true" if value is True else value for key, value in given.items()}
 
@@ -39,7 +39,11 @@ def texts_of(options: Mapping[str, Any]) -> dict[str, str]:
 def merged(
     options: Mapping[str, Any], environment: Mapping[str, str], profile: Mapping[str, str]
 ) -> dict[str, str]:
-    """By the names of `Security`'s arguments. Who names another identity inherits no login."""
+    """Merge the settings, keyed by the arguments of `Security`.
+
+    Options override variables, which override the profile. A source that names a different identity
+    does not inherit the login of an earlier source.
+    """
     variables = {key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in MEANINGS}
     found = dict(profile)
     for layer in map(texts_of, (variables, options)):
@@ -54,7 +58,10 @@ def merged(
 
 
 def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
-    """`ask`: for a missing password, and pipes are read. Raises CommandFailed, typer.Abort."""
+    """Build a `Security`. With `ask`, prompt for a missing password and read secrets from pipes.
+
+    Raises CommandFailed or typer.Abort.
+    """
     from streamlog.client.connections.credential_files import read_password, read_token
     from streamlog.client.security import Security, arguments_of
 
@@ -74,7 +81,7 @@ def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
 
 
 def lacks_password(texts: Mapping[str, str]) -> bool:
-    """It is to be asked for."""
+    """Return whether a user is given without a password file or a token file."""
     return "user" in texts and not texts.keys() & {"password_file", "token_file"}
 
 
@@ -86,7 +93,10 @@ def _is_pipe(file: str) -> bool:
 
 
 def ask_password(what: str, instead: str) -> str:
-    """At the terminal, unseen. Raises CommandFailed without one, typer.Abort."""
+    """Prompt for a password without echo.
+
+    Raises CommandFailed if there is no terminal, and typer.Abort at the end of input.
+    """
     if not (sys.stdin.isatty() or sys.stderr.isatty()):
         raise CommandFailed(
             f"there is no terminal to ask for the {what}; give {instead}", EXIT_USAGE
@@ -98,6 +108,6 @@ def ask_password(what: str, instead: str) -> str:
 
 
 def with_flags(message: str) -> str:
-    """A message of the library, with options in place of its arguments."""
+    """Replace argument names in a message of the client library with the matching options."""
     arguments = r"(?<!\S)(ca|cert|key|password|token)_file\b"
     return re.sub(arguments, lambda found: flag_of(found[0]), message)

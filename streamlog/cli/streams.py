@@ -9,12 +9,12 @@ from typing import TextIO
 
 
 def have_streams() -> None:
-    """A stream that was closed before the start (`<&-`) is an empty one, that nobody reads."""
+    """Replace each standard stream that was closed at the start (`<&-`) with the null device."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, Path(os.devnull).open(mode))  # noqa: SIM115 - open to the end
 
 
 def abandon_output(output: TextIO) -> None:
-    """What is still in the buffer must not make Python complain at its exit."""
+    """Redirect the output to the null device, so that Python's final flush cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), output.fileno())

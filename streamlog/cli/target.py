@@ -1,10 +1,10 @@
-"""Which cluster a command talks to, and who said so.
+"""Decides which cluster a command connects to, and remembers where that choice came from.
 
-In falling order: `--bootstrap`, STREAMLOG_BOOTSTRAP, the profile of `--profile` or of
-STREAMLOG_PROFILE, the current profile, 127.0.0.1:9092. An error about an address says where the
-address came from: half of the connections that fail are to a cluster that nobody meant.
+The sources, from highest to lowest precedence, are `--bootstrap`, STREAMLOG_BOOTSTRAP, the profile
+named by `--profile` or STREAMLOG_PROFILE, the current profile, and 127.0.0.1:9092. An error about
+an address names its source, because a failed connection is often to an unintended cluster.
 
-The credentials of a profile go to its own addresses only, unless the profile is named.
+A profile's credentials are sent only to its own addresses, unless the profile is named explicitly.
 """
 
 from __future__ import annotations
@@ -30,33 +30,34 @@ PROFILE_VARIABLE: Final = "STREAMLOG_PROFILE"
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A cluster by the addresses of some of its nodes.
+    """A cluster to connect to, identified by the addresses of some of its nodes.
 
     Invariant: `addresses` is not empty, and each is host:port.
     """
 
     addresses: tuple[str, ...]
     source: str
-    """Who gave the addresses, for people: "--bootstrap", "the profile 'prod'", ..."""
+    """Where the addresses came from, for messages, such as "--bootstrap" or "the profile 'prod'".
+    """
     note: str = ""
     """Why the user may expect another cluster; empty if there is no such reason."""
     of_profile: Mapping[str, str] = field(default_factory=dict)
-    """What the profile says of TLS and login."""
+    """The profile's TLS and login settings."""
     security: Security | None = None
     node_certs_dir: Path | None = None
-    """In place of `security`: the command calls as a node."""
+    """If set, the command connects as a node with these certificates, and `security` is unused."""
 
     def secured(
         self, options: Mapping[str, Any], environment: Mapping[str, str], *, ask: bool
     ) -> Target:
-        """With its `security`; `ask`: the terminal may be used. Raises CommandFailed."""
+        """Return a copy with its credentials resolved. `ask` allows prompts. Raises CommandFailed."""
         if directory := options.get("node_certs_dir"):
             return replace(self, node_certs_dir=Path(directory))
         texts = merged(options, environment, self.of_profile)
         return replace(self, security=security_of(texts, ask=ask)) if texts else self
 
     def connection(self) -> dict[str, Any]:
-        """The arguments with which a client gets there. Raises CommandFailed."""
+        """Return the keyword arguments that connect a client. Raises CommandFailed."""
         if self.node_certs_dir is None:
             return {"bootstrap": self.bootstrap, "security": self.security}
         from streamlog.cli.operators.node_port import NodePortConnector
@@ -67,12 +68,12 @@ class Target:
 
     @property
     def bootstrap(self) -> str:
-        """As clients take it."""
+        """The addresses as one comma-separated string."""
         return ",".join(self.addresses)
 
 
 def parse_addresses(bootstrap: str, source: str) -> tuple[str, ...]:
-    """Addresses of "host:port,host:port". Raises CommandFailed."""
+    """Parse "host:port,host:port". Raises CommandFailed."""
     addresses = tuple(part.strip() for part in bootstrap.split(",") if part.strip())
     for address in addresses:
         split = split_address(address)
@@ -91,14 +92,14 @@ def parse_addresses(bootstrap: str, source: str) -> tuple[str, ...]:
 def resolve_target(
     bootstrap: str | None, profile: str | None, environment: Mapping[str, str]
 ) -> Target:
-    """The cluster to talk to.
+    """Return the cluster that a command should connect to.
 
     Args:
-        bootstrap: Of the command line.
-        profile: Of the command line.
+        bootstrap: The value of `--bootstrap`.
+        profile: The value of `--profile`.
         environment: An empty variable counts as absent, and the target's note says so.
 
-    Raises CommandFailed: an address is none, no such profile, an unreadable file of profiles.
+    Raises CommandFailed for an invalid address, an unknown profile or an unreadable profiles file.
     """
     target = _resolve(bootstrap, profile, environment)
     if bootstrap is None and profile is None and (ignored := _ignored_variables(environment)):
@@ -151,7 +152,7 @@ def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[st
     except CommandFailed:
         if chosen is not None:
             raise
-        return Target((DEFAULT,), "the default")  # nobody who has no home has profiles
+        return Target((DEFAULT,), "the default")  # Without a home directory there are no profiles.
     known = profiles.load(path)
     if chosen is not None:
         source = f"the profile {chosen!r} ({chooser})"
@@ -176,7 +177,11 @@ def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[st
 def _security_at(
     addresses: tuple[str, ...], chosen: str | None, known: profiles.Profiles
 ) -> Mapping[str, str]:
-    """Of the profile that was chosen, else of the current or the only one with these addresses."""
+    """Return the security settings of the profile that applies to these addresses.
+
+    That is the chosen profile if there is one. Otherwise it is the current profile if it has these
+    addresses, or the only profile that has them.
+    """
     fitting = [
         name
         for name, own in known.bootstraps.items()

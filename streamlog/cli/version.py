@@ -1,4 +1,4 @@
-"""`streamlog version`: what is installed."""
+"""The `streamlog version` command."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Looking at something again and again: in place on a terminal, line by line everywhere else.
+"""Implements `--watch`, which refreshes in place on a terminal and prints new lines elsewhere.
 
-A look that fails because nobody answers is told on standard error, and the next one is made all the
-same: who watches wants to see it come back.
+A retriable failure is reported on standard error and polling continues, so that the user sees the
+cluster recover.
 """
 
 from __future__ import annotations
@@ -45,8 +45,10 @@ Number = Annotated[
 
 SeenT = TypeVar("SeenT")
 Draw = Callable[[SeenT, float, int | None], str]
-"""What was seen, and when (Unix seconds), as text: for a terminal of so many lines, or, without a
-height, as lines for a log or a program."""
+"""A function that renders a result, given its time in Unix seconds and the terminal's height.
+
+If the height is None, it renders lines for a log or a program.
+"""
 
 
 async def watch(
@@ -59,10 +61,10 @@ async def watch(
     is_last: Callable[[SeenT], bool] = lambda _: False,
     in_place: bool | None = None,
 ) -> None:
-    """Look every `interval_s` seconds, `number` times, until one is the last, or until cancelled.
+    """Poll and draw every `interval_s` seconds, until `number` polls succeed or `is_last` holds.
 
-    `in_place`: default: on a terminal, unless the output is JSON. Raises ClientError for what
-    looking again would not help; BrokenPipeError when nobody reads.
+    `in_place` defaults to true on a terminal, unless the output is JSON. Raises ClientError if an
+    error is not retriable, and BrokenPipeError if the output is closed.
     """
     from streamlog.client import ClientError
 

@@ -1,1 +1,1 @@
-"""Commands for who may do what: users, API keys, roles, ACLs and quotas."""
+"""The commands that manage access: users, API keys, roles, ACLs and quotas."""

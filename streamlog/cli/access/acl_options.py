@@ -1,4 +1,4 @@
-"""From the options of a command to resources and ACLs."""
+"""Converts the options of the access commands into resources and ACLs."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ AsConsumer = Annotated[bool, typer.Option("--consumer", help="Shorthand for --op
 
 
 def principal_of(text: str) -> str:
-    """As ACLs have it."""
+    """Return the principal as ACLs spell it, with the prefix of a user or a role."""
     for kind in (USER, ROLE):
         if text.lower().startswith(kind.lower()):
             return kind + text[len(kind) :]
@@ -65,7 +65,7 @@ def principal_of(text: str) -> str:
 def resources_of(
     topics: list[str] | None, groups: list[str] | None, cluster: bool, *, needed: bool = True
 ) -> list[Resource]:
-    """Raises CommandFailed when there are none, and they are `needed`."""
+    """Return the named resources. Raises CommandFailed if they are `needed` and there are none."""
     resources = [
         *((ResourceType.TOPIC, name) for name in topics or ()),
         *((ResourceType.GROUP, name) for name in groups or ()),
@@ -92,9 +92,9 @@ def acls_of(
     prefix: bool,
     deny: bool,
 ) -> list[Acl]:
-    """Each operation on those of the resources that have it.
+    """Return an ACL for each operation on each resource that supports it.
 
-    Raises CommandFailed when an operation or a resource would be left without an ACL.
+    Raises CommandFailed if an operation or a resource would be left without an ACL.
     """
     operations = [_operation(word) for each in words or () for word in each.split(",")]
     operations += [Operation.WRITE] * producer + [Operation.READ] * consumer

@@ -1,4 +1,4 @@
-"""`streamlog acl`."""
+"""The `streamlog acl` commands."""
 
 from __future__ import annotations
 

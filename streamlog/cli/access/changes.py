@@ -1,4 +1,4 @@
-"""How every change of access is made: shown first if it is asked about, done, and reported."""
+"""The steps that all access changes share: preview, confirm, apply and report."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin
 
 Alter = Callable[["Admin", bool], Awaitable["AccessChange"]]
-"""Makes the change; with True it only tells what would change."""
+"""A function that applies a change, or only validates it if its second argument is True."""
 
 Force = Annotated[
     bool,
@@ -32,7 +32,7 @@ Force = Annotated[
 def altering(
     *, put: Sequence[AccessEntry] = (), remove: Sequence[AccessEntry] = (), force: bool = False
 ) -> Alter:
-    """A change whose entries are known beforehand."""
+    """Return an `Alter` that adds and removes a fixed set of entries."""
     return lambda admin, only: admin.alter_access(
         put=put, remove=remove, force=force, validate_only=only
     )
@@ -47,7 +47,11 @@ def change(
     yes: bool = True,
     secret: NewSecret | None = None,
 ) -> None:
-    """`yes` False: ask first. `secret`: made for this change. Raises CommandFailed, typer.Abort."""
+    """Apply an access change and print the result.
+
+    Unless `yes` is set, the user must confirm the change first. `secret` is a password or key that
+    was generated for this change. Raises CommandFailed or typer.Abort.
+    """
     from streamlog.client import ClientError
 
     async def work() -> AccessChange:

@@ -1,4 +1,4 @@
-"""`streamlog access`."""
+"""The `streamlog access` commands."""
 
 from __future__ import annotations
 

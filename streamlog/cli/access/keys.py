@@ -1,4 +1,4 @@
-"""`streamlog key`."""
+"""The `streamlog key` commands."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def delete(
 ) -> None:
     """Revoke API keys and end the streams that use them."""
     if not all(re.fullmatch("[0-9a-f]{16}", each) for each in ids):
-        # Neither shown nor sent: it may be a whole token.
+        # The value may be a whole token, so it is neither printed nor sent.
         raise CommandFailed(
             "a key id has 16 hexadecimal digits; it is the ID in slk_ID_SECRET", EXIT_USAGE
         )

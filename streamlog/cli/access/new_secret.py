@@ -1,6 +1,6 @@
-"""A password or an API key that a command makes: shown once, or written to a new file.
+"""Delivers a generated password or API key to the user, on the screen or in a new file.
 
-Invariant: a secret that may be in force reaches its owner, also after a timeout or Ctrl-C.
+Invariant: a secret that may have taken effect reaches its owner, even after a timeout or Ctrl-C.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ SaveTo = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class NewSecret:
-    """Raises CommandFailed when the file exists."""
+    """A generated secret and its destination. Raises CommandFailed if the file already exists."""
 
     name: str
     value: str = field(repr=False)
@@ -39,12 +39,15 @@ class NewSecret:
 
     @property
     def shown(self) -> dict[str, str]:
-        """The secret, or where it is."""
+        """The output fields that hold the secret, or the name of its file."""
         return {f"{self.name}_file": str(self.file)} if self.file else {self.name: self.value}
 
     @contextmanager
     def kept(self) -> Iterator[None]:
-        """Around the call that puts it in force. Raises CommandFailed."""
+        """Wrap the call that activates the secret, so that a failure cannot lose it.
+
+        Raises CommandFailed if the file cannot be written.
+        """
         from streamlog.client import ClientError
 
         if self.file:

@@ -1,4 +1,4 @@
-"""`streamlog quota`."""
+"""The `streamlog quota` commands."""
 
 from __future__ import annotations
 

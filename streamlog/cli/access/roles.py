@@ -1,4 +1,4 @@
-"""`streamlog role`. A role exists as long as it has members or ACLs."""
+"""The `streamlog role` commands. A role exists as long as it has members or ACLs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _Users = Annotated[
 
 
 async def _roles(admin: Admin) -> dict[str, list[AccessEntry]]:
-    """Members and ACLs, by role."""
+    """Return the members and ACLs of each role."""
     roles: dict[str, list[AccessEntry]] = {}
     for entry in await admin.describe_access():
         if isinstance(entry, RoleMember):

@@ -1,4 +1,4 @@
-"""Entries as rows of tables and of JSON."""
+"""Converts access entries into rows for tables and JSON."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from streamlog.model.settings.quantity import quantity_text
 EntryT = TypeVar("EntryT")
 
 KINDS: Final = {User: "user", ApiKey: "key", RoleMember: "role", Acl: "acl", Quota: "quota"}
-"""As their commands are called."""
+"""The name of the command that manages each kind of entry."""
 
 
 def only(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
-    """Those of one kind."""
+    """Return the entries of one kind."""
     return [entry for entry in entries if isinstance(entry, kind)]
 
 
 def names_cell(names: list[str]) -> Cell:
-    """Several; a table shows a dash for none."""
+    """Return a cell for a list of names. A table shows a dash if the list is empty."""
     return Cell(names, names or None)
 
 
 def row_of(entry: AccessEntry) -> dict[str, Any]:
-    """Without secrets."""
+    """Return the row for an entry, without its secrets."""
     match entry:
         case User():
             return {"user": entry.name, "password": bool(entry.credentials)}

@@ -1,4 +1,4 @@
-"""`streamlog user`."""
+"""The `streamlog user` commands."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def set_password(
 def _password(
     name: str, save_to: Path | None, from_file: Path | None, prompt: bool, without: bool
 ) -> tuple[str | None, NewSecret | None]:
-    """The password, and how it gets to its owner if it is generated. Raises CommandFailed."""
+    """Return the password, and a `NewSecret` if it was generated. Raises CommandFailed."""
     from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
     from streamlog.files.small_files import password_warning

@@ -1,1 +1,1 @@
-"""`export` and `query`. Only `commands` may be imported without the extras."""
+"""The `export` and `query` commands. Only `commands` can be imported without the extras."""

@@ -1,4 +1,4 @@
-"""`streamlog export` and `streamlog query`: their options."""
+"""The options of `streamlog export` and `streamlog query`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class FileFormat(StrEnum):
-    """Of an export."""
+    """The file formats of an export."""
 
     PARQUET = "parquet"
     CSV = "csv"
@@ -35,7 +35,7 @@ class FileFormat(StrEnum):
 
 
 class ResultFormat(StrEnum):
-    """Of a query."""
+    """The output formats of a query."""
 
     TABLE = "table"
     CSV = "csv"

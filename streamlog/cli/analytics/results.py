@@ -29,7 +29,7 @@ def print_rows(
         csv.writer(text).writerows(map(csv_cell, line) for line in lines)
     elif output == "raw-csv":
         csv.writer(text).writerows(lines)
-    elif names[-1] == "explain_value":  # a drawing
+    elif names[-1] == "explain_value":  # The value is a drawing of the query plan.
         text.writelines(f"{row[-1]}\n" for row in rows)
     else:
         cells = (["-" if cell is None else cell for cell in line] for line in lines)
@@ -42,7 +42,7 @@ def print_rows(
 
 
 def _keys(names: Sequence[str]) -> list[str]:
-    """In JSON, each once: a reader would keep only the last of two equal ones."""
+    """Return unique JSON keys for the columns. A reader keeps only the last of two equal keys."""
     unique: list[str] = []
     for name in names:
         key, number = name, 0

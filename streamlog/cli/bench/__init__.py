@@ -1,1 +1,1 @@
-"""`bench`: how fast a cluster is, by the public client."""
+"""The `bench` commands, which measure a cluster's throughput through the public client."""

@@ -1,4 +1,4 @@
-"""`streamlog bench`: how fast records are written and read, from here."""
+"""The `streamlog bench` commands, which measure throughput from this machine."""
 
 from __future__ import annotations
 

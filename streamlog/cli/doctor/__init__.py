@@ -1,1 +1,1 @@
-"""`streamlog doctor` and `streamlog debug bundle`."""
+"""The `streamlog doctor` and `streamlog debug bundle` commands."""

@@ -1,4 +1,4 @@
-"""`streamlog debug bundle`: what somebody else needs to find a fault, in one ZIP file."""
+"""The `streamlog debug bundle` command, which writes diagnostics to a ZIP file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands `doctor` and `debug`."""
+"""Declares the `doctor` and `debug` commands and their examples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`streamlog doctor`: the findings of `streamlog.tools.doctor`, for a terminal or a script."""
+"""The `streamlog doctor` command, which prints the findings of `streamlog.tools.doctor`."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def _addressed(finding: Finding, variables: str) -> Finding:
 
 
 def report(findings: Sequence[Finding], where: str, width: int, *, colored: bool) -> str:
-    """A paragraph for each finding, and their numbers. Commands stay in one line, to be copied."""
+    """Format one paragraph per finding, and a summary. Commands are not wrapped, for copying."""
     wrapper = textwrap.TextWrapper(
         max(width - len(_INDENT), 30), break_long_words=False, break_on_hyphens=False
     )

@@ -1,1 +1,1 @@
-"""`streamlog gateway`: processes that speak the protocols of other brokers."""
+"""The `streamlog gateway` commands, which serve the protocols of other brokers."""

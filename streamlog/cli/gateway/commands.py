@@ -1,4 +1,4 @@
-"""`streamlog gateway sqs`: its options."""
+"""The `streamlog gateway sqs` command."""
 
 from __future__ import annotations
 

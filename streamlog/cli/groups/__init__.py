@@ -1,1 +1,1 @@
-"""`streamlog group`: consumer groups as operators see and change them."""
+"""The `streamlog group` commands, which inspect and change consumer groups."""

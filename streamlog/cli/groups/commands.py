@@ -1,4 +1,4 @@
-"""`streamlog group`."""
+"""Declares the `streamlog group` commands and their examples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`streamlog group delete` and `delete-offsets`: what nobody needs any more."""
+"""The `streamlog group delete` and `delete-offsets` commands."""
 
 from __future__ import annotations
 

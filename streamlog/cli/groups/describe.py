@@ -1,4 +1,4 @@
-"""`streamlog group list` and `describe`, once or for as long as somebody watches."""
+"""The `streamlog group list` and `describe` commands."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DESCRIBED_AT_ONCE: Final = 8
 
 
 class DescribeOutput(StrEnum):
-    """Forms of a description."""
+    """The output formats of `group describe`."""
 
     TABLE = "table"
     JSON = "json"
@@ -83,7 +83,7 @@ def _row(each: GroupListing) -> dict[str, Any]:
 
 
 async def _described(admin: Admin, name: str, limit: asyncio.Semaphore) -> GroupDescription | None:
-    """None: it went meanwhile, or its coordinator does not answer."""
+    """Describe a consumer group. Return None if it is gone or its coordinator does not answer."""
     from streamlog.client import ClientError, GroupUnknown
 
     async with limit:

@@ -1,11 +1,12 @@
-"""Positions in a file, for `streamlog group reset --from-file`.
+"""Parses the file of offsets for `streamlog group reset --from-file`.
 
-| form | what it is |
-|---|---|
-| JSON | what `group describe -o json` and `group reset -o json` write, or a list of objects with `topic`, `partition` and `offset`; other keys are passed over |
-| CSV | what `group describe -o csv` writes, or lines of topic,partition,offset; with a header the columns may stand in any order; lines that begin with # are comments |
+A JSON file holds the output of `group describe -o json` or `group reset -o json`, or a list of
+objects with `topic`, `partition` and `offset`. Other keys are ignored.
 
-A partition without an offset (null, empty or -) is passed over: nothing was committed there.
+A CSV file holds the output of `group describe -o csv`, or lines of topic,partition,offset. With a
+header, the columns may be in any order. Lines that begin with # are comments.
+
+A partition whose offset is null, empty or `-` has no committed offset, and is skipped.
 """
 
 from __future__ import annotations
@@ -30,8 +31,10 @@ STANDARD_INPUT: Final = "-"
 
 
 def read_offsets(path: str) -> Offsets:
-    """Offsets by topic and partition, from a file or, by the name -, from standard input. Raises
-    CommandFailed, which names the place."""
+    """Read offsets by topic and partition from a file, or from standard input if `path` is `-`.
+
+    Raises CommandFailed with the location of the problem.
+    """
     where = "standard input" if path == STANDARD_INPUT else path
     try:
         if path == STANDARD_INPUT:
@@ -51,7 +54,7 @@ def read_offsets(path: str) -> Offsets:
 
 
 def parse_offsets(text: str, where: str) -> Offsets:
-    """As `read_offsets`."""
+    """Parse JSON or CSV text into offsets. `where` names the source in error messages."""
     if not text.strip():
         raise _wrong(where, "it is empty")
     is_json = text.lstrip()[0] in "[{"

@@ -1,4 +1,4 @@
-"""`streamlog group reset`: move a group to other offsets, whether it reads or not."""
+"""The `streamlog group reset` command, which moves a running or stopped consumer group."""
 
 from __future__ import annotations
 
@@ -170,7 +170,7 @@ async def reset(
 
 
 def parse_shift(text: str) -> int:
-    """What `--shift` says. Raises CommandFailed."""
+    """Parse the value of `--shift`. Raises CommandFailed."""
     if not re.fullmatch(r"[+-][0-9]{1,19}", text) or abs(int(text)) > OFFSET_MAX:
         raise CommandFailed(
             f"--shift {text!r} is not a signed number of offsets, such as +100 or -100", EXIT_USAGE
@@ -179,7 +179,10 @@ def parse_shift(text: str) -> int:
 
 
 async def _partitions_of(admin: Admin, group: str, *, create: bool) -> Iterable[GroupPartitionLag]:
-    """Those that it subscribes to or has committed offsets of; `create`: it may not exist yet."""
+    """Return the partitions that the consumer group subscribes to or has offsets for.
+
+    With `create`, a missing group has no partitions instead of being an error.
+    """
     from streamlog.client import GroupUnknown
 
     try:
@@ -191,7 +194,7 @@ async def _partitions_of(admin: Admin, group: str, *, create: bool) -> Iterable[
 
 
 def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) -> Offsets:
-    """So many offsets from where the group stands; nothing where nothing was committed."""
+    """Return the committed offsets moved by `by`. Partitions without one are skipped."""
     from streamlog.client.operate.places import committed_offsets
 
     committed = committed_offsets(known)
@@ -206,7 +209,7 @@ def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) 
 
 
 def refuse_outside(wanted: Offsets, bounds: Bounds) -> None:
-    """Raises CommandFailed naming offsets that are not in their logs."""
+    """Raise CommandFailed if any offset is outside its log."""
     from streamlog.client.operate.places import outside
 
     if refused := outside(wanted, bounds):

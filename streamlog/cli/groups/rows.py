@@ -1,4 +1,4 @@
-"""Consumer groups as rows and lines."""
+"""Formats consumer groups as table rows, JSON, CSV and text."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ PARTITION_COLUMNS: Final = (
 
 
 def _named(pairs: Iterable[TopicPartition]) -> Cell:
-    """For programs "orders/0", each by itself."""
+    """Return a cell of partitions. JSON lists each one separately, as in "orders/0"."""
     return Cell([f"{topic}/{partition}" for topic, partition in pairs], partitions_text(pairs))
 
 
 def row_of(group: GroupDescription) -> dict[str, Any]:
-    """All about a group; what `group reset --from-file` reads."""
+    """Return the full description of a group, which `group reset --from-file` can read."""
     return {
         "group": group.name,
         "phase": group.phase.value,
@@ -99,7 +99,7 @@ def _member_row(member: GroupMember) -> dict[str, Any]:
 
 
 def partition_row(each: GroupPartitionLag) -> dict[str, Any]:
-    """How far the group is in a partition."""
+    """Return the row that shows a consumer group's progress in one partition."""
     committed = each.committed
     return {
         "topic": each.topic,
@@ -116,7 +116,7 @@ def partition_row(each: GroupPartitionLag) -> dict[str, Any]:
 
 
 def as_csv(group: GroupDescription) -> str:
-    """A line for each partition, with a header; what `group reset --from-file` reads."""
+    """Return CSV with a header and one line per partition, for `group reset --from-file`."""
     text = io.StringIO()
     writer = csv.DictWriter(text, CSV_COLUMNS, extrasaction="ignore", lineterminator="\n")
     writer.writeheader()
@@ -126,7 +126,7 @@ def as_csv(group: GroupDescription) -> str:
 
 
 def headline(group: GroupDescription) -> str:
-    """One or two lines that say how it is."""
+    """Return two lines that summarize the consumer group's state and lag."""
     first = f"{group.name}: {group.phase.value}, {counted(len(group.members), 'member')}"
     if group.protocol_type:
         first += f", Kafka's classic protocol ({group.protocol_type})"
@@ -139,7 +139,7 @@ def headline(group: GroupDescription) -> str:
 
 
 def lag_line(group: GroupDescription) -> str:
-    """The lag of the whole group."""
+    """Return the line that shows the consumer group's total lag."""
     if group.lag_records is None:
         return "lag: not known" if group.partitions else "lag: it has read nothing"
     line = "lag: none"
@@ -154,7 +154,7 @@ def lag_line(group: GroupDescription) -> str:
 
 
 def _is_beyond(each: GroupPartitionLag) -> bool:
-    """The log is shorter than what was read: it is another one of this name."""
+    """Return whether the committed offset is beyond the log's end, as after recreating a topic."""
     return (
         each.committed is not None
         and each.end_offset is not None
@@ -163,7 +163,7 @@ def _is_beyond(each: GroupPartitionLag) -> bool:
 
 
 def finding_lines(group: GroupDescription) -> list[str]:
-    """What does not look right, a line each."""
+    """Return one line for each problem of the consumer group."""
     lines = []
     for each in group.findings:
         whom = f"{each.member_id} " if each.member_id else ""
@@ -182,7 +182,7 @@ def finding_lines(group: GroupDescription) -> list[str]:
 
 
 def as_text(group: GroupDescription) -> str:
-    """All of it for people."""
+    """Return the full description of a consumer group as text."""
     row = row_of(group)
     parts = [headline(group), "\n".join(finding_lines(group))]
     if row["members"]:

@@ -1,4 +1,4 @@
-"""Consumer groups as `--watch` shows them: on a terminal, as lines for a log, as lines of JSON."""
+"""Draws consumer groups for `--watch`, as a terminal screen, log lines or JSON lines."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from streamlog.client import GroupDescription
 
 LINES_MIN: Final = 5
-"""Rows that are shown on however small a terminal."""
+"""The number of rows that are shown even on the smallest terminal."""
 
 Rows = list[dict[str, Any]]
 
@@ -30,7 +30,7 @@ def _rows_that_fit(rows: Rows, room: int, columns: list[str] | None = None) -> s
 
 
 def draw_list(output: Output, kind: str = "group") -> Callable[[Rows, float, int | None], str]:
-    """All groups, or all of another `kind`; see `watching.Draw`."""
+    """Return a `watching.Draw` for a list of consumer groups, or of another `kind` of object."""
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
         stamp = time_text(int(at_s * 1_000))
@@ -49,14 +49,14 @@ def draw_list(output: Output, kind: str = "group") -> Callable[[Rows, float, int
 
 
 class GroupScreen:
-    """One group and its lag, the worst partitions first; remembers the last look, for rates."""
+    """Draws one consumer group, largest lag first. It keeps the previous lags to compute rates."""
 
     def __init__(self, output: Output) -> None:
         self._output = output
         self._before: tuple[float, dict[tuple[str, int], int]] = (0.0, {})
 
     def draw(self, group: GroupDescription, at_s: float, height: int | None) -> str:
-        """See `watching.Draw`."""
+        """Render one refresh. This method is a `watching.Draw`."""
         stamp = time_text(int(at_s * 1_000))
         if self._output is Output.JSON:
             return json_line({"at": stamp, **row_of(group)})
@@ -82,7 +82,7 @@ class GroupScreen:
         return shown
 
     def _rates(self, group: GroupDescription, at_s: float) -> dict[tuple[str, int], float]:
-        """How fast the lag of each partition changes, offsets a second; below 0: it falls."""
+        """Return each partition's change of lag in offsets per second. Falling lag is negative."""
         lags = {
             (each.topic, each.partition): each.lag_records
             for each in group.partitions
@@ -97,7 +97,7 @@ class GroupScreen:
 
 
 def _lines(group: GroupDescription, stamp: str, rates: dict[tuple[str, int], float]) -> list[str]:
-    """The group, and each partition that lags."""
+    """Return a log line for the consumer group, and one for each partition that lags."""
     about = {
         "members": len(group.members),
         "lag_records": group.lag_records,

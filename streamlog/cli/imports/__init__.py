@@ -1,1 +1,1 @@
-"""`streamlog import`: topics and committed offsets of a Kafka cluster, copied here (ADR 35)."""
+"""The `streamlog import` command, which copies topics and offsets from Kafka (ADR 35)."""

@@ -1,4 +1,4 @@
-"""`streamlog import kafka`: its options."""
+"""The options of `streamlog import kafka`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from streamlog.model.internal_topics import is_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
 NOTES_REMEMBERED: Final = 20_000
-"""So that each is told once."""
+"""How many notes are remembered, so that each is printed only once."""
 
 
 def kafka(

@@ -1,4 +1,4 @@
-"""An import as its user sees it: the plan, the progress, the result."""
+"""Runs an import from Kafka, and prints its plan, progress and result."""
 
 from __future__ import annotations
 
@@ -26,11 +26,12 @@ from streamlog.tools.kafka_import.source import Source
 from streamlog.tools.kafka_import.topics import TopicPlan, plan_topic
 
 OUTAGE_MS: Final = DAY_MS
-"""How long an import waits for this cluster: it runs unattended."""
+"""How long an import waits for the destination cluster. It is long because imports run unattended.
+"""
 
 
 class _Progress(Progress):
-    """With the lag; without a terminal, a line now and then."""
+    """A progress display that includes the lag, and logs periodically if there is no terminal."""
 
     def __init__(self, importer: Importer, source: Source, here: Destination) -> None:
         super().__init__()
@@ -68,7 +69,7 @@ async def run_import(
     finish: bool,
     output: Output,
 ) -> None:
-    """As `streamlog import kafka`. Raises CommandFailed, ClientError."""
+    """Run `streamlog import kafka`. Raises CommandFailed or ClientError."""
     async with admin_of(target) as admin:
         cluster_id = (await admin.describe_cluster()).cluster_id
     patient = replace(policy(), total_timeout_ms=OUTAGE_MS, unknown_topic_wait_ms=PATIENCE_MS)

@@ -1,4 +1,4 @@
-"""`streamlog log dump`: prints the batches of segment files."""
+"""Prints the batches of segment files for `streamlog log dump`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from streamlog.tools.log_inspection.segment_batches import DamagedSegment, Segme
 
 
 def segment_files(paths: list[Path]) -> list[Path]:
-    """Files as given, and those below directories by name. Raises CommandFailed."""
+    """Return the given files, and the segment files below given directories, sorted by name.
+
+    Raises CommandFailed if a path is missing or a directory has no segments.
+    """
     files: list[Path] = []
     for path in paths:
         if not path.exists():
@@ -41,7 +44,7 @@ def segment_files(paths: list[Path]) -> list[Path]:
 
 
 def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
-    """Print one file. Raises CommandFailed where it is damaged."""
+    """Print one segment file. Raises CommandFailed at the first damage."""
     try:
         segment = SegmentBatches(path)
         info = segment.info
@@ -78,13 +81,13 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
     except DamagedSegment as error:
         raise CommandFailed(f"{path}: {error}") from error
     except BrokenPipeError:
-        raise  # nobody reads the output: it is no error of the file
+        raise  # The output was closed, which is not a problem with the file.
     except OSError as error:
         raise CommandFailed(f"{path}: {error.strerror}") from error
 
 
 def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:
-    """The records of a batch, as JSON has them. Raises DamagedSegment."""
+    """Return the records of a batch in their JSON form. Raises DamagedSegment."""
     try:
         records = list(records_of(header, payload))
         for record in records if is_metadata else ():
@@ -102,7 +105,10 @@ def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict
 
 
 def _without_secrets(value: bytes) -> bytes:
-    """A record of the metadata. Dumps end up in tickets, and SCRAM keys let passwords be guessed."""
+    """Remove the secrets from a metadata record.
+
+    Dumps end up in tickets, and SCRAM keys let an attacker guess passwords.
+    """
     record = MetadataRecord.FromString(value)
     if not record.HasField("access_changed"):
         return value
@@ -112,7 +118,7 @@ def _without_secrets(value: bytes) -> bytes:
 
 
 def _clear_bytes(message: Message) -> None:
-    """Every secret is a field of bytes."""
+    """Clear all bytes fields recursively. Every secret is stored in such a field."""
     for field, content in message.ListFields():
         if field.type == field.TYPE_BYTES:
             message.ClearField(field.name)

@@ -1,4 +1,4 @@
-"""`streamlog log verify`: checks the given paths and prints the findings."""
+"""Checks the given paths for `streamlog log verify`, and prints the findings."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from streamlog.tools.log_inspection.verification import Verification
 
 
 def verify_paths(paths: list[Path], output: Output) -> None:
-    """Check and report. Raises CommandFailed when something is damaged or can not be checked."""
-    # Damage that the node's own code meets is in the report already, and not for its log.
+    """Check the paths and print a report. Raises CommandFailed on damage or an unusable path."""
+    # The report already lists the damage that the node's code finds, so suppress its log output.
     logging.getLogger("streamlog").addHandler(logging.NullHandler())
     with StatusLine() as status:
         verification = Verification(status.show)

@@ -1,1 +1,1 @@
-"""Commands about one node or a cluster on this machine: start it, and look at its settings."""
+"""The commands that start a node or a local cluster, and that show a node's settings."""

@@ -1,4 +1,4 @@
-"""`streamlog config`: the settings of a node, without starting it."""
+"""The `streamlog config` commands, which inspect a node's settings without starting it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`streamlog dev`: a cluster of real node processes on loopback, until Ctrl-C."""
+"""The `streamlog dev` command, which runs a cluster of node processes on loopback."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster
 NODES = 3
 NODES_MAX = 9
 SLOW_START_S = 5.0
-"""After so long without a word, somebody at the terminal wonders."""
+"""If the start takes longer than this, the command prints where the nodes' logs are."""
 KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 WATCH_PAUSE_SECONDS = 0.5
 AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
@@ -110,7 +110,7 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
     async def main() -> None:
         stop = process.stop_signal()
         if secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
-            process.on_reload_signal(stop.set)  # a terminal that is closed leaves no profile
+            process.on_reload_signal(stop.set)  # Remove the profile when the terminal closes.
         profile = None
         starting = asyncio.ensure_future(start())
         stopping = asyncio.ensure_future(stop.wait())
@@ -143,7 +143,10 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
 
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
-    """Until the stack is left; on any free port if this one is taken. Returns a line about it."""
+    """Serve the console until `stack` closes, and return a line that describes it.
+
+    If `port` is taken, the console uses any free port.
+    """
     if lacking := lacking_extra(*EXTRA):
         return f"No console, because {lacking}"
 
@@ -160,7 +163,7 @@ async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack)
 
 
 def greeting(cluster: LocalCluster, profile: str | None) -> str:
-    """What runs, and how to talk to it."""
+    """Return the start-up text, which says what is running and how to connect."""
     nodes = cluster.addresses
     target = f"--profile {profile}" if profile else f"--bootstrap {nodes[1]}"
     ca, token = shlex.quote(str(cluster.ca_file)), shlex.quote(str(cluster.token_file))

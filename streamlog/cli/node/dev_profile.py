@@ -21,7 +21,7 @@ PROFILE_PREFIX: Final = "streamlog-dev-"
 
 
 def add_profile(cluster: LocalCluster) -> str | None:
-    """Its name; None when it can not be written."""
+    """Save the profile and return its name, or None if it cannot be written."""
     name = PROFILE_PREFIX + cluster.addresses[1].rpartition(":")[2]
     try:
         path = profiles.profiles_file(os.environ)
@@ -39,7 +39,7 @@ def add_profile(cluster: LocalCluster) -> str | None:
 
 
 def remove_profiles(cluster: LocalCluster) -> None:
-    """Those of this command for these addresses, also what a killed one has left."""
+    """Remove the dev profiles for these addresses, including any that a killed run left behind."""
     addresses = set(cluster.addresses.values())
     with suppress(CommandFailed):
         path = profiles.profiles_file(os.environ)

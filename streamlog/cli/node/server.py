@@ -1,4 +1,4 @@
-"""`streamlog server`: one node in this process, until a signal or a failure of its disk."""
+"""The `streamlog server` command, which runs one node until a signal or a disk failure."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def register(application: typer.Typer) -> None:
     """Add the command; its options are the settings of a node."""
     application.command(
         "server",
-        context_settings={"allow_extra_args": True},  # to say what they were meant for
+        context_settings={"allow_extra_args": True},  # `server` explains them in its error.
         epilog=examples(
             "streamlog server --new-cluster",
             "streamlog server --node-id 2 --bind 127.0.0.1:9093 --controllers 1@127.0.0.1:9092",
@@ -99,12 +99,12 @@ def run_server(
     log_level: str,
     stop_with_input: bool,
 ) -> None:
-    """Run the node to its end. Raises CommandFailed with the reason when it can not go on.
+    """Run the node until it stops. Raises CommandFailed with the reason if it fails.
 
-    `read` says what the settings are, now and at each SIGHUP.
+    `read` returns the current settings. It is called at the start and on each SIGHUP.
     """
     config = read()
-    # What is heavy is imported here, so that the help and a refusal of settings are quick.
+    # Slow imports come late, so that the help and errors in settings appear quickly.
     from streamlog.adapters import process
 
     try:

@@ -1,7 +1,7 @@
-"""The settings of a node on the command line: an option and a variable for each.
+"""Generates a command-line option for each setting of a node.
 
-They are made from the list of settings, so a new setting has both at once. `resolved_settings`
-says which of the places where operators write them counts.
+The options come from the list of settings, so a new setting gets its option and its environment
+variable automatically. `resolved_settings` decides which source takes precedence.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from streamlog.node.process.setting_names import flag_of, text_of, variable_of
 
 
 def option_of(setting: Setting[Any]) -> inspect.Parameter:
-    """A parameter that makes typer offer the setting as an option, absent when not given."""
+    """Return a parameter that typer turns into the setting's option. Its default is None."""
     shown = readable(NODE_SETTINGS, setting.key, setting.format(setting.default))
     option: Any = typer.Option(
         *(flag_of(key) for key in (setting.key, FORMER_KEYS.get(setting.key)) if key),
@@ -44,13 +44,12 @@ def option_of(setting: Setting[Any]) -> inspect.Parameter:
 
 
 def options() -> list[inspect.Parameter]:
-    """One for each setting of a node."""
+    """Return one parameter for each node setting."""
     return [option_of(setting) for setting in NODE_SETTINGS.values()]
 
 
 def with_options(command: Callable[..., None]) -> Callable[..., None]:
-    """A command's function that ends with `**settings`, as typer is to see it: with one option
-    for each setting instead."""
+    """Wrap a command so that typer sees one option per setting in place of `**settings`."""
     own = [
         parameter
         for parameter in inspect.signature(command, eval_str=True).parameters.values()
@@ -66,6 +65,6 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def given(values: Mapping[str, Any]) -> dict[str, str]:
-    """Text by key of the options that were given."""
+    """Return the settings that were given as options, as text by key."""
     found = {key: values.get(field_of(key)) for key in NODE_SETTINGS}
     return {key: text_of(value) for key, value in found.items() if value is not None}

@@ -1,1 +1,1 @@
-"""Commands of those who run a cluster: nodes, where partitions live, who votes on the metadata."""
+"""The operators' commands, which manage nodes, partition placement and controllers."""

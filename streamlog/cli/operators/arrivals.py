@@ -1,5 +1,4 @@
-"""Looks at what moves: whether partitions have come to where they shall live, whether a node is
-empty; and says how far it is."""
+"""Tracks the progress of partition moves and node drains, for commands that wait on them."""
 
 from __future__ import annotations
 
@@ -20,23 +19,25 @@ if TYPE_CHECKING:
     )
 
 SHOWN_MAX: Final = 2
-"""Partitions that a line names."""
+"""How many partitions a progress line names."""
 STALE_LOOKS: Final = 20
-"""A node that answers may know less than the one that took the change; after so many looks what
-differs is somebody else's change."""
+"""After this many polls, an unexpected state counts as somebody else's change.
+
+Before that, the node that answers may simply be behind the node that accepted the change.
+"""
 WATCH: Final = "the cluster continues; watch it: streamlog partition moves --watch"
 
 
 async def arrived(
     admin: Admin, wanted: Sequence[PartitionAssignment], timeout_s: float | None
 ) -> None:
-    """Return when partitions are where they shall live. Raises CommandFailed, ClientError."""
+    """Wait until the partitions are on their assigned nodes. Raises CommandFailed or ClientError."""
     with advised(PERMISSION_DENIED=UNSEEN):
         await wait_until(Arrival(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
 
 
 class Arrival:
-    """Of partitions at the nodes where they shall live."""
+    """Tracks partitions until they have moved to their assigned nodes."""
 
     def __init__(self, admin: Admin, wanted: Sequence[PartitionAssignment]) -> None:
         self._admin = admin
@@ -45,8 +46,10 @@ class Arrival:
         self._elsewhere: dict[tuple[str, int], int] = {}
 
     async def look(self) -> str | None:
-        """What is left; None: all are there. Raises ClientError, CommandFailed (somebody else moved
-        one)."""
+        """Describe the remaining work, or return None if all partitions have arrived.
+
+        Raises ClientError, or CommandFailed if somebody else moved one of them.
+        """
         moves = {(move.topic, move.partition): move for move in await self._admin.list_moves()}
         for topic in dict.fromkeys(topic for topic, number in self._left):
             if any(key[0] == topic and key not in moves for key in self._left):
@@ -62,7 +65,7 @@ class Arrival:
 
         try:
             partitions = (await self._admin.describe_topic(topic)).partitions
-        except TopicUnknown:  # it was deleted meanwhile, and is where it shall be
+        except TopicUnknown:  # The topic was deleted, so stop waiting for it.
             self._left = {key: each for key, each in self._left.items() if key[0] != topic}
             return
         for partition in partitions:
@@ -83,7 +86,7 @@ class Arrival:
 
 
 class Emptying:
-    """Of a node that is drained."""
+    """Tracks a draining node until it holds no replicas."""
 
     def __init__(self, admin: Admin, node_id: int) -> None:
         self._admin, self._node_id = admin, node_id
@@ -91,8 +94,10 @@ class Emptying:
         self._taken_back = 0
 
     async def look(self) -> str | None:
-        """What is left; None: the node holds nothing. Raises ClientError, CommandFailed (somebody
-        took it back)."""
+        """Describe the remaining work, or return None if the node is empty.
+
+        Raises ClientError, or CommandFailed if somebody returned the node to service.
+        """
         from streamlog.client import NodeCondition
 
         node = node_of(await self._admin.describe_cluster(), self._node_id)
@@ -123,12 +128,12 @@ class Emptying:
 
 
 def node_of(cluster: ClusterDescription, node_id: int) -> NodeDescription | None:
-    """The node, if it is registered."""
+    """Return the node, or None if it is not registered."""
     return next((node for node in cluster.nodes if node.node_id == node_id), None)
 
 
 def progress_of(move: PartitionMove) -> str:
-    """How far a partition is, for people: "node 4: 45%"."""
+    """Describe the progress of a move, as in "node 4: 45%"."""
     if not move.progress_known:
         return "no leader" if move.leader_node_id == 0 else "not known"
     if not move.copies:
@@ -137,12 +142,12 @@ def progress_of(move: PartitionMove) -> str:
 
 
 def _how_far(moves: Sequence[PartitionMove]) -> str:
-    """The end of a line about these: those that are copied to first."""
+    """Return the end of a progress line. Moves that are copying data come first."""
     copying = sorted(moves, key=lambda move: not move.copies)[:SHOWN_MAX]
     named = [f"{move.topic}/{move.partition} ({progress_of(move)})" for move in copying]
     return f"; under way: {', '.join(named)}" if named else ""
 
 
 def listed(node_ids: Sequence[int]) -> str:
-    """For people."""
+    """Join node ids with commas, or return "none"."""
     return ", ".join(map(str, node_ids)) or "none"

@@ -1,4 +1,4 @@
-"""Where partitions shall live, as people write it: TOPIC/PARTITION:NODE,NODE,... or a JSON file."""
+"""Parses partition assignments, given as TOPIC/PARTITION:NODE,NODE,... or in a JSON file."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 def parse_assignment(text: str) -> PartitionAssignment:
-    """One, from the command line. Raises CommandFailed."""
+    """Parse one assignment from the command line. Raises CommandFailed."""
     from streamlog.client import PartitionAssignment
 
     match = _ASSIGNMENT.fullmatch(text)
@@ -34,8 +34,11 @@ def parse_assignment(text: str) -> PartitionAssignment:
 
 
 def read_assignments(path: str) -> list[PartitionAssignment]:
-    """Those of a file, or of standard input ("-"): a JSON list of objects with "topic", "partition"
-    and "nodes", or an object that has it as "assignments". Raises CommandFailed."""
+    """Read assignments from a JSON file, or from standard input if `path` is "-".
+
+    The file holds a list of objects with "topic", "partition" and "nodes", or an object that has
+    such a list under "assignments". Raises CommandFailed.
+    """
     try:
         if path == STANDARD_INPUT:
             data = read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX)
@@ -76,7 +79,7 @@ def _from_json(each: object, path: str) -> PartitionAssignment:
 
 
 def to_json(assignments: Iterable[PartitionAssignment]) -> list[dict[str, Any]]:
-    """As `read_assignments` reads them."""
+    """Convert assignments to the form that `read_assignments` reads."""
     return [
         {"topic": each.topic, "partition": each.partition, "nodes": list(each.node_ids)}
         for each in assignments
@@ -84,7 +87,7 @@ def to_json(assignments: Iterable[PartitionAssignment]) -> list[dict[str, Any]]:
 
 
 async def compared(admin: Admin, wanted: Sequence[PartitionAssignment]) -> list[dict[str, Any]]:
-    """A row an assignment: from where, to where. Raises ClientError."""
+    """Return one row per assignment, with its current and new nodes. Raises ClientError."""
     present: dict[tuple[str, int], list[int]] = {}
     for topic in dict.fromkeys(each.topic for each in wanted):
         for partition in (await admin.describe_topic(topic)).partitions:

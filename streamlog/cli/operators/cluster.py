@@ -1,4 +1,4 @@
-"""`streamlog cluster nodes`, `partitions` and `raise-version`."""
+"""The `streamlog cluster nodes`, `partitions` and `raise-version` commands."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
 
 def node_rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
-    """One for each node."""
     return [
         {
             "node": node.node_id,
@@ -80,7 +79,7 @@ async def partitions(
 
 
 def partition_row(partition: PartitionDescription) -> dict[str, Any]:
-    """Who leads it, and where it is; people are also told whom it leaves."""
+    """Return a partition's leader and replicas. A table also shows the nodes that it is leaving."""
     leaving = ",".join(map(str, partition.leaving_node_ids))
     moving = f"yes, leaves {leaving}" if leaving else "yes"
     return {

@@ -1,4 +1,4 @@
-"""`streamlog partition`, `streamlog node` and `streamlog cluster`."""
+"""Declares the `partition`, `node` and `cluster` commands and their examples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`streamlog cluster controllers`: who votes on the metadata."""
+"""The `streamlog cluster controllers` command, which sets who votes on the metadata."""
 
 from __future__ import annotations
 
@@ -17,16 +17,18 @@ if TYPE_CHECKING:
 
 
 class Voting:
-    """Of the controllers that are wanted, on the metadata."""
+    """Tracks a change of controllers until the desired nodes are the metadata's voters."""
 
     def __init__(self, admin: Admin, wanted: list[int]) -> None:
-        """`wanted`: ascending."""
+        """Track the node ids in `wanted`, which must be in ascending order."""
         self._admin, self._wanted = admin, wanted
         self._others = 0
 
     async def look(self) -> str | None:
-        """What is left; None: those who shall vote do, and nobody else. Raises ClientError,
-        CommandFailed (somebody else named others)."""
+        """Describe the remaining work, or return None if exactly the desired nodes vote.
+
+        Raises ClientError, or CommandFailed if somebody else changed the controllers.
+        """
         cluster = await self._admin.describe_cluster()
         named, voters = controllers_of(cluster), list(cluster.metadata_voter_node_ids)
         if self._wanted == named == voters:
@@ -41,18 +43,18 @@ class Voting:
 
 
 def controllers_of(cluster: ClusterDescription) -> list[int]:
-    """Those that are wanted."""
+    """Return the ids of the desired controllers, which may not all be voters yet."""
     return [node.node_id for node in cluster.nodes if node.controller]
 
 
 def setting_of(cluster: ClusterDescription, wanted: list[int]) -> str:
-    """The value of the setting `controllers` that names them, ids ascending."""
+    """Return the value of the `controllers` setting for these nodes, ordered by id."""
     addresses = {node.node_id: node.address for node in cluster.nodes}
     return ",".join(f"{n}@{addresses[n]}" for n in sorted(wanted) if n in addresses)
 
 
 def configure(setting: str) -> str:
-    """What is to be done after other controllers were named."""
+    """Return the instructions that the operator must follow after changing the controllers."""
     return (
         f"set controllers = {setting} in the configuration of every node, and turn new.cluster off"
         " where it is on: a node that lists itself alone may form another cluster when its disk is"

@@ -1,4 +1,4 @@
-"""`streamlog partition move` and `moves`, `streamlog cluster rebalance`: partitions to other nodes."""
+"""The `partition move`, `partition moves` and `cluster rebalance` commands."""
 
 from __future__ import annotations
 
@@ -166,7 +166,7 @@ async def rebalance(
         rows = await compared(admin, planned)
         told = f"would move {partitions}; --yes carries it out"
         if yes:
-            # What was planned, not what another node would plan now: it is what is shown.
+            # Apply the plan that is shown. Another node might compute a different one.
             with advised(MAJORITY_AT_RISK="bring nodes back first"):
                 await admin.move_partitions(planned)
             told = f"{'moved' if wait else 'on their way:'} {partitions}"

@@ -1,6 +1,7 @@
-"""`--node-certs-dir`: the command line calls the port for nodes, as a node.
+"""Implements `--node-certs-dir`, with which a command connects to the peer port as a node.
 
-That needs no login and no metadata, so it works when the controllers or the admin's password are lost.
+This needs no login and no metadata, so it works when the controllers or the admin's password are
+lost.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ from streamlog.protocols.native.records.connector import RemoteChannel
 
 
 class NodePortConnector:
-    """`streamlog.client.transport.Connector`."""
+    """A `streamlog.client.transport.Connector` that authenticates with a node's certificate."""
 
     def __init__(self, certs_directory: Path) -> None:
-        """Of the certs.dir of any node of the cluster. Raises CommandFailed."""
+        """Load the certs.dir of any node of the cluster. Raises CommandFailed."""
         try:
             config = NodeConfig(certs_dir=str(certs_directory))
             self._network = NodeNetwork(replace(config, node_id=load_peer_tls(config).node_id))
@@ -32,5 +33,5 @@ class NodePortConnector:
             ) from error
 
     def connect(self, address: str) -> Channel:
-        """`address`: the node's `bind`, which tells where the other port is."""
+        """Connect to a node's peer port, which is discovered through its `bind` address."""
         return RemoteChannel(self._network.connect(address))

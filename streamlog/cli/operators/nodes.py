@@ -1,4 +1,4 @@
-"""`streamlog node drain`, `undrain`, `maintenance` and `remove`."""
+"""The `streamlog node drain`, `undrain`, `maintenance` and `remove` commands."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Switch(StrEnum):
-    """Of a maintenance."""
+    """The argument that starts or ends maintenance."""
 
     ON = "on"
     OFF = "off"
@@ -169,8 +169,10 @@ async def maintenance(
 
 
 async def check_stop(admin: Admin, node_id: int) -> None:
-    """A look that ends at once: a node in maintenance may have been asked for long ago, and others
-    have died since. Raises CommandFailed (it must not be stopped), ClientError."""
+    """Raise CommandFailed if the node must not be stopped now. May also raise ClientError.
+
+    The maintenance may have started long ago, and other nodes may have failed since.
+    """
     risk = await restart_check.refusal(admin, node_id)
     if risk is not None:
         raise CommandFailed(
@@ -179,7 +181,7 @@ async def check_stop(admin: Admin, node_id: int) -> None:
 
 
 async def _leads_still(admin: Admin, node_id: int) -> str | None:
-    """What the node leads although another node in service could."""
+    """Describe what the node still leads although an active node could, or return None."""
     from streamlog.client import NodeCondition
 
     cluster = await admin.describe_cluster()
@@ -212,7 +214,7 @@ async def _leads_still(admin: Admin, node_id: int) -> str | None:
 
 
 async def _to_service(admin: Admin, node: int, ends: str, dry_run: bool, output: Output) -> None:
-    """End a condition; another one is left alone. Raises CommandFailed."""
+    """End the condition `ends`. Raises CommandFailed if the node is in a different condition."""
     with advised():
         await admin.return_to_service(node, validate_only=True)
         described = node_of(await admin.describe_cluster(), node)

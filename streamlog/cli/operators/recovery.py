@@ -1,7 +1,7 @@
-"""`streamlog partition force-recover` and `streamlog cluster force-recover`.
+"""The `streamlog partition force-recover` and `streamlog cluster force-recover` commands.
 
-Nothing is done before somebody said so twice: yes, and the name of what may lose records. Nor while
-a better replica is left, unless its node is named, too.
+The user must confirm twice: with yes, and with the name of what may lose data. The commands refuse
+to run while a better replica exists, unless `--pass-over` names its node.
 """
 
 from __future__ import annotations
@@ -126,8 +126,10 @@ def _force(
     passed_over: Collection[int],
     output: Output,
 ) -> None:
-    """Plan, tell, ask twice, and do it. `partition`: None: the metadata. Raises CommandFailed,
-    typer.Abort."""
+    """Plan a recovery, show the plan, ask for both confirmations, and run it.
+
+    If `partition` is None, the metadata is recovered. Raises CommandFailed or typer.Abort.
+    """
     target = replace(target, addresses=parse_addresses(node, "--node"), source="--node")
     if len(target.addresses) != 1:
         raise CommandFailed("--node takes exactly one address", EXIT_USAGE)
@@ -181,7 +183,10 @@ def _force(
 
 
 async def _confirm_by_name(name: str) -> None:
-    """The second consent. Raises CommandFailed (no terminal), typer.Abort (another name)."""
+    """Ask for the second confirmation.
+
+    Raises CommandFailed if there is no terminal, and typer.Abort if the user types another name.
+    """
     warning = "acknowledged data may be lost forever"
     if not sys.stdin.isatty():
         raise CommandFailed(
@@ -193,8 +198,7 @@ async def _confirm_by_name(name: str) -> None:
 
 
 def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
-    """Raises CommandFailed: a replica is better than the chosen one, or can not be said to be worse,
-    and its node is not passed over."""
+    """Raise CommandFailed if a replica may be better than the chosen one and is not passed over."""
     against = survivors.objections(passed_over)
     if not against:
         return
@@ -215,7 +219,7 @@ def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
 
 
 def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
-    """What is known, for people."""
+    """Describe what a recovery keeps and loses, and the other replicas."""
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
     end, committed = recovery.end_offset, recovery.committed_end_offset

@@ -1,10 +1,10 @@
-"""`streamlog node replace`: another node in the place of one that is dead, or shall go.
+"""The `streamlog node replace` command.
 
-Steps, each of which is skipped when it is done already, so that running the command again goes on
-where it stopped:
+It runs three steps. A step that is already done is skipped, so running the command again resumes
+it.
 
-1. The old node is a controller: the new one becomes it instead, and votes.
-2. The old node is drained; the new one takes over all it has.
+1. If the old node is a controller, the new node takes its place as a voter.
+2. The old node is drained, and the new node takes over all its replicas.
 3. The old node is removed.
 """
 
@@ -81,7 +81,7 @@ async def replace(
 
 
 async def planned(admin: Admin, old: int, new: int) -> list[str]:
-    """What would be done, as far as it is not done yet. Raises ClientError, CommandFailed."""
+    """Describe the steps that remain to be done. Raises ClientError or CommandFailed."""
     cluster = await admin.describe_cluster()
     if node_of(cluster, old) is None:
         await admin.remove_node(old, validate_only=True)
@@ -107,7 +107,7 @@ async def planned(admin: Admin, old: int, new: int) -> list[str]:
 async def carried_out(
     admin: Admin, old: int, new: int, timeout_s: float | None
 ) -> AsyncIterator[str]:
-    """Do the steps that are not done yet, and tell each. Raises ClientError, CommandFailed."""
+    """Run the remaining steps and yield a line for each. Raises ClientError or CommandFailed."""
     cluster = await admin.describe_cluster()
     if node_of(cluster, old) is None:
         yield f"node {old} is removed already"
@@ -117,7 +117,8 @@ async def carried_out(
         await admin.set_controllers(wanted)
         yield f"node {new} is a controller in the place of node {old}"
         typer.echo(f"note: {configure(setting_of(cluster, wanted))}", err=True)
-    # Also when an earlier run was interrupted here: the old node may be needed until then.
+    # Wait even if an interrupted run made the change. The old node may be needed until it is
+    # complete.
     voting = Voting(admin, wanted or controllers_of(cluster))
     await wait_until(voting.look, timeout_s=timeout_s, afterwards=AGAIN)
     held = await admin.drain_node(old, replacement_node_id=new)
@@ -130,6 +131,6 @@ async def carried_out(
 
 
 def _controllers_after(cluster: ClusterDescription, old: int, new: int) -> list[int]:
-    """The new one in the place of the old one; empty: there is nothing to change."""
+    """Return the controllers with `new` in place of `old`, or [] if `old` is not a controller."""
     present = controllers_of(cluster)
     return sorted({new, *present} - {old}) if old in present else []

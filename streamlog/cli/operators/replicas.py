@@ -1,4 +1,4 @@
-"""What nodes tell of their replicas: how large they are, and their sums."""
+"""Fetches the replica descriptions from the nodes, and sums their sizes."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicListing
 
 ANSWER_TIMEOUT_S: Final = 3.0
-"""Replicas are told of beside other things, which do not wait longer for them."""
+"""How long to wait for replica descriptions, which must not delay the rest of the output."""
 
 AnswerT = TypeVar("AnswerT")
 
 
 async def answer_of(call: Awaitable[AnswerT]) -> AnswerT | None:
-    """What a node answers in time; None: it does not."""
+    """Return the result of a call, or None if it fails or times out."""
     from streamlog.client import ClientError
 
     try:
@@ -32,8 +32,10 @@ async def answer_of(call: Awaitable[AnswerT]) -> AnswerT | None:
 
 
 async def replicas_of(admin: Admin, topic: str = "") -> list[ReplicaDescription]:
-    """The replicas on all nodes that answer; none when the cluster does not. Raises ClientError
-    for what asking again would not help."""
+    """Return the replicas on all nodes that answer, or [] if the cluster does not answer.
+
+    Raises ClientError if the error is not retriable.
+    """
     from streamlog.client import ClientError
 
     try:
@@ -49,22 +51,21 @@ async def replicas_of(admin: Admin, topic: str = "") -> list[ReplicaDescription]
 
 
 def size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
-    """Bytes of all of them; None when there are none."""
+    """Return the total size of the replicas in bytes, or None if there are none."""
     sizes = [replica.size_bytes for replica in replicas]
     return sum(sizes) if sizes else None
 
 
 @dataclass(frozen=True, slots=True)
 class Totals:
-    """Of all topics."""
+    """Sums over all topics."""
 
     records_at_most: int
-    """Committed offsets: those of records, and a few of control batches; without those of the
-    cluster's own topics."""
+    """The number of committed offsets outside internal topics. It includes control batches."""
     size_bytes: int
-    """On all nodes together."""
+    """The size of all replicas on all nodes."""
     under_replicated: int
-    """Partitions with fewer replicas in sync than they shall have."""
+    """The number of partitions that have fewer in-sync replicas than they should."""
 
     def __str__(self) -> str:
         return (
@@ -74,7 +75,7 @@ class Totals:
 
 
 def totals_of(topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]) -> Totals:
-    """Sums over what the nodes tell. A partition that no node tells of is under-replicated."""
+    """Sum up the nodes' reports. A partition that no node reports is under-replicated."""
     stored = by_partition(replicas)
     records = 0
     for (topic, _), each in stored.items():

@@ -1,10 +1,9 @@
-"""`streamlog node restart-check`: may this node be stopped now?
+"""The `streamlog node restart-check` command, for scripts that do rolling restarts.
 
-For loops of scripts that restart one node after the other. The metadata's leader is asked whether
-every partition and the metadata would keep a majority, also while members change (what a
-maintenance would be refused for); it alone knows. And the other replicas of what the node holds are
-asked whether they have the log, because one that was restarted a moment ago lives, and is of no help
-until it has caught up.
+The command makes two checks. It asks the metadata leader whether every partition and the metadata
+would keep a majority, because only that leader knows about membership changes in progress.
+Maintenance uses the same check. It then asks the other replicas whether they have caught up,
+because a node that has just restarted is alive but cannot help yet.
 """
 
 from __future__ import annotations
@@ -61,7 +60,10 @@ async def restart_check(
 
 
 async def risks(admin: Admin, node_id: int) -> list[str]:
-    """What would be without a majority if the node stopped. Raises ClientError, CommandFailed."""
+    """Describe what would lose its majority if the node stopped.
+
+    Raises ClientError or CommandFailed.
+    """
     refused = await refusal(admin, node_id)
     found = [] if refused is None else [refused]
     cluster = await admin.describe_cluster()
@@ -82,8 +84,10 @@ async def risks(admin: Admin, node_id: int) -> list[str]:
 
 
 async def refusal(admin: Admin, node_id: int) -> str | None:
-    """What the metadata's leader has against the node's being away now, also when it is in
-    maintenance already. Raises ClientError (of any other reason)."""
+    """Return why the metadata leader objects to stopping the node now, or None.
+
+    This also works for a node that is already in maintenance. Raises ClientError for other errors.
+    """
     from streamlog.client import ClientError
 
     try:
@@ -91,7 +95,7 @@ async def refusal(admin: Admin, node_id: int) -> str | None:
     except ClientError as error:
         if error.reason != "MAJORITY_AT_RISK":
             raise
-        return error.message.removesuffix(", or force it")  # which is for `node maintenance`
+        return error.message.removesuffix(", or force it")  # That advice is for `node maintenance`.
     return None
 
 
@@ -101,12 +105,15 @@ def _risk_of(
     node_id: int,
     live: set[int],
 ) -> str:
-    """What stands against stopping the node; empty: nothing, or too few nodes live, which the
-    metadata's leader has told already."""
+    """Return why stopping the node would endanger the partition, or "".
+
+    The result is also empty if too few nodes are alive, which the metadata leader has already
+    reported.
+    """
     members = partition.replica_node_ids
     if node_id not in (*members, *partition.leaving_node_ids):
         return ""
-    if partition.moving:  # Who of its members has caught up is not looked at.
+    if partition.moving:  # A moving partition always counts as a risk.
         return "is on its way to other nodes: wait until that is done"
     if 2 * len(live & set(members) - {node_id}) <= len(members):
         return ""

@@ -1,4 +1,4 @@
-"""`streamlog cluster status`: an overview, with what the doctor finds in nodes and partitions."""
+"""The `streamlog cluster status` command, which includes the doctor's findings on nodes."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ FAILING_CHECKS: Final = (
     "replicas_lost",
     "clock_wrong",
 )
-"""Their findings make the exit code 1. Scripts rely on it, so new checks are not added."""
+"""The checks whose findings cause exit code 1. Scripts rely on this list, so it does not grow."""
 SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluster_open")
-"""Their findings go to standard error."""
+"""The checks whose findings go to standard error."""
 
 
 async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
@@ -131,7 +131,7 @@ def _health_json(facts: Facts) -> dict[str, list[dict[str, Any]]]:
 
 
 def _security_table(protection: Protection) -> list[str]:
-    """Once any node has a certificate or logins."""
+    """Return the security table, or nothing if no node has a certificate or authentication."""
     rows = [
         {
             "node": node_id,

@@ -1,7 +1,7 @@
-"""Waiting for something the cluster carries out by itself.
+"""Waits for a change that the cluster carries out in the background.
 
-The wish is committed before anybody waits, so a command that is interrupted, or gives up, leaves
-nothing half done: the cluster goes on, and the same command can be run again to go on waiting.
+The desired state is committed before the wait begins. If a command is interrupted or times out, the
+cluster still completes the change, and running the command again resumes the wait.
 """
 
 from __future__ import annotations
@@ -17,25 +17,29 @@ from streamlog.model.command_failure import CommandFailed
 
 POLL_S: Final = 0.5
 FIRST_POLL_S: Final = 0.02
-"""What is done at once is seen at once; the pauses double."""
+"""The base of the poll interval. It starts short so that quick changes are seen at once, and
+doubles.
+"""
 UNANSWERED_S: Final = 60.0
-"""Without an answer for so long, a wait ends; leaders change in less."""
+"""A wait fails after this long without an answer. A leader election takes less time."""
 UNSEEN: Final = "the change was made, but waiting for it needs that permission; see --no-wait"
-"""Not a success: scripts stop nodes once a wait has ended well."""
+"""The advice when waiting is not permitted. This is an error because scripts stop nodes after a
+successful wait.
+"""
 
 Look = Callable[[], Awaitable[str | None]]
-"""What is still to be done, for people; None: nothing."""
+"""A poll that describes the remaining work for the user, or returns None when it is done."""
 
 
 async def wait_until(look: Look, *, timeout_s: float | None, afterwards: str) -> None:
-    """Look, soon twice a second, until nothing is left to do, with a line on the terminal.
+    """Poll until no work remains, and show the progress on the terminal.
 
     Args:
-        look: may raise ClientError; retriable ones are borne for a while.
-        timeout_s: seconds; None: no end.
-        afterwards: what whoever gave up waiting is told.
+        look: The poll. Retriable ClientErrors are tolerated for `UNANSWERED_S`.
+        timeout_s: The time limit in seconds, or None for no limit.
+        afterwards: The advice that ends the timeout message.
 
-    Raises CommandFailed (the time is up), ClientError.
+    Raises CommandFailed on a timeout, or ClientError.
     """
     from streamlog.client import ClientError
 
@@ -61,7 +65,10 @@ async def wait_until(look: Look, *, timeout_s: float | None, afterwards: str) ->
 
 @contextmanager
 def advised(**advice: str) -> Iterator[None]:
-    """Refusals of these reasons end with what to do about them. Raises CommandFailed."""
+    """Turn a ClientError into CommandFailed with the advice that is given for its reason.
+
+    An indefinite error gets the advice to run the command again.
+    """
     from streamlog.client import ClientError
 
     try:

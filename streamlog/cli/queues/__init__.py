@@ -1,1 +1,1 @@
-"""`streamlog queue`: queues, their messages and their dead letters."""
+"""The `streamlog queue` and `streamlog schedule` commands."""

@@ -1,4 +1,4 @@
-"""`streamlog queue create`, `alter`, `purge` and `delete`."""
+"""The `streamlog queue create`, `alter`, `purge` and `delete` commands."""
 
 from __future__ import annotations
 

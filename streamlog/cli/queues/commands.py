@@ -1,4 +1,4 @@
-"""The commands below `streamlog queue`."""
+"""Declares the `streamlog queue` commands and their examples."""
 
 from __future__ import annotations
 

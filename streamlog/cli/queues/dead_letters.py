@@ -1,4 +1,4 @@
-"""`streamlog queue dlq list`, `show`, `redrive` and `purge`."""
+"""The `streamlog queue dlq list`, `show`, `redrive` and `purge` commands."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def _where(
     from streamlog.client import DeadLetterFilter
 
     for flag, text in (("--error", error), ("--topic", topic), ("--key", key)):
-        if text == "":  # A script's unset variable must not choose all.
+        if text == "":  # An unset variable in a script must not select everything.
             raise CommandFailed(f"{flag} is empty; leave it out to select all", EXIT_USAGE)
     return DeadLetterFilter(
         ids=ids or None,
@@ -94,7 +94,7 @@ def _where(
 
 
 def _filtered(handler: Handler) -> Handler:
-    """With the options of `_where` in place of its parameter `where`."""
+    """Wrap a command so that typer sees the options of `_where` in place of `where`."""
     own = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
     options = inspect.signature(_where, eval_str=True).parameters
 
@@ -233,7 +233,7 @@ async def _resolve(
         if not dry_run:
             question = f"{verb} {counted(count, 'dead letter')} of {queue} at {target.bootstrap}?"
             await confirm(question, yes=False)
-            count = await act(limit=count)  # Not those that died while the question stood.
+            count = await act(limit=count)  # The limit excludes newer dead letters.
     done = f"would {verb}" if dry_run else {"redrive": "redrove", "purge": "purged"}[verb]
     content = {"queue": queue, "dead_letters": count, "dry_run": dry_run}
     say(f"{done} {counted(count, 'dead letter')} of {queue}", content, output)

@@ -1,4 +1,4 @@
-"""`streamlog queue list`, `describe` and `watch`."""
+"""The `streamlog queue list`, `describe` and `watch` commands."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ async def watch_queues(
 
 
 def definition_of(queue: QueueDescription) -> dict[str, Any]:
-    """For programs, and for `definition_text`."""
+    """Return a queue's bindings, labels and settings, for JSON and for `definition_text`."""
     defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
     return {
         "bindings": [{"topic": b.topic, "filter": filter_text(b) or None} for b in queue.bindings],
@@ -165,7 +165,7 @@ def definition_of(queue: QueueDescription) -> dict[str, Any]:
 
 
 def definition_text(content: dict[str, Any]) -> str:
-    """As tables."""
+    """Format the result of `definition_of` as tables."""
     labels = [{"label": k, "value": v} for k, v in content["labels"].items()]
     tables = content["bindings"], labels, content["settings"]
     return "\n\n".join(table(rows) for rows in tables if rows)

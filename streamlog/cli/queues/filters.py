@@ -1,4 +1,4 @@
-"""Filters by key and header, as they are typed and shown."""
+"""Parses and formats the options that filter messages by key and header."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ NoneOf = Annotated[
 
 
 def filter_of(key: str | None, *lists: list[str] | None) -> dict[str, Any]:
-    """Arguments of a `Binding`, from the four options. Raises CommandFailed."""
+    """Convert the four filter options to arguments of `Binding`. Raises CommandFailed."""
     pairs = zip(_FLAGS, lists, strict=True)
     return {"key": key or "", **{name: list(map(_condition, texts or ())) for name, texts in pairs}}
 
 
 def filter_text(binding: Binding) -> str:
-    """The options that make it."""
+    """Return the command-line options that would create the binding's filter."""
     words = ["--key", binding.key] if binding.key else []
     for name, flag in _FLAGS.items():
         for each in getattr(binding, name):

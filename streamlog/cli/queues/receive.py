@@ -1,6 +1,6 @@
-"""`streamlog queue receive`.
+"""The `streamlog queue receive` command.
 
-Invariant: a message is settled as asked only after it is written out; else it is released.
+Invariant: a message is settled only after it has been written. If the write fails, it is released.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Then(StrEnum):
-    """Methods of `Queue`."""
+    """The values of `--then`. Each is the name of a method of `Queue`."""
 
     RELEASE = "release"
     ACK = "ack"
@@ -35,7 +35,7 @@ class Then(StrEnum):
 
 
 class Form(StrEnum):
-    """Of the output."""
+    """The output formats of `queue receive`."""
 
     TEXT = "text"
     JSON = "json"

@@ -1,4 +1,4 @@
-"""The commands below `streamlog schedule`."""
+"""The `streamlog schedule` commands."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from streamlog.client import Client, ScheduledMessage
 
 SHOWN_BYTES: Final = 40
-"""Of a key or value in a table."""
+"""How many bytes of a key or value a table shows."""
 
 Id = Annotated[
     str, typer.Argument(metavar="ID", help="The message id, as printed by 'add' and 'list'.")

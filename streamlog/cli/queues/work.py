@@ -1,4 +1,4 @@
-"""`streamlog queue work`: checks the options, and starts the supervisor."""
+"""The `streamlog queue work` command, which checks its options and starts the supervisor."""
 
 from __future__ import annotations
 

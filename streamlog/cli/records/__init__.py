@@ -1,1 +1,1 @@
-"""`produce` and `consume`: text and files to records, and back."""
+"""The `produce` and `consume` commands, which convert between text and records."""

@@ -1,4 +1,4 @@
-"""`streamlog consume`: records become lines."""
+"""The `streamlog consume` command, which prints records."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ DEFAULT_TEMPLATE = r"%v\n"
 
 
 class Form(StrEnum):
-    """Forms of a record."""
+    """The output formats of `consume`."""
 
     TEXT = "text"
     JSON = "json"
@@ -182,7 +182,7 @@ def consume(
         async with (
             Consumer(
                 **target.connection(),
-                # Who reads a given range must have all of it; who follows goes on.
+                # A bounded range must be read completely. An unbounded read skips deleted records.
                 below_start="earliest" if wanted.until is None else "error",
                 on_reset=tell_reset,
                 rack=rack,
@@ -229,7 +229,7 @@ def consume(
 
 
 def _printer_of(output: Form, template: str | None) -> Printer:
-    """Raises CommandFailed."""
+    """Return the printer that the options select. Raises CommandFailed."""
     if template == "json" and output is not Form.RAW:  # It is how `produce` names this form.
         output, template = Form.JSON, None
     if template is not None and output is not Form.TEXT:

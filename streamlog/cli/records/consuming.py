@@ -1,4 +1,4 @@
-"""Printing what a consumer is handed, and reading partitions from where to where."""
+"""Prints the records that a consumer returns, and reads ranges of partitions."""
 
 from __future__ import annotations
 
@@ -23,30 +23,29 @@ if TYPE_CHECKING:
 POLL_MS: Final = 500
 RECORDS_AT_ONCE: Final = 5_000
 GROWTH_CHECK_S: Final = 3.0
-"""How often somebody who waits for new records looks for new partitions."""
-"""Partitions that an error names."""
+"""How often an unbounded read checks for new partitions."""
 
 
 class Consumption(ABC):
-    """One reading of topics."""
+    """The loop that polls a consumer and prints its records. Subclasses decide when it ends."""
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
         self._all_printed = True
-        """Nothing was handed out and not written."""
+        """Whether every record that the consumer returned has been written."""
 
     @abstractmethod
     async def _at_end(self) -> bool:
-        """Whether nothing more is to be printed. Raises ClientError."""
+        """Return whether there is nothing more to print. Raises ClientError."""
 
     def _wanted(self, _pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
-        """Those of a partition's records that are to be printed."""
+        """Return the records of a partition that should be printed."""
         return records
 
     async def print(self, printer: Printer, count: int | None) -> int:
-        """Print until the end, or so many records; returns their number.
+        """Print records until the end or until `count` is reached, and return their number.
 
-        Raises BrokenPipeError when nobody reads the output, ClientError.
+        Raises BrokenPipeError if the output is closed, or ClientError.
         """
         printed, out = 0, sys.stdout.buffer
         while (count is None or printed < count) and not await self._at_end():
@@ -65,27 +64,27 @@ class Consumption(ABC):
 
 
 class RangeConsumption(Consumption):
-    """Reads partitions of topics from a place to another one, or for ever.
+    """Reads partitions from a start position to an optional end position.
 
-    Invariant: with an end, no record at or behind it is printed, and reading stops when every
-    partition has reached its own.
+    Invariant: no record at or after the end is printed, and reading stops when every partition has
+    reached its end.
     """
 
     def __init__(
         self, consumer: Consumer, admin: Admin, target: Target, choices: Sequence[TopicChoice]
     ) -> None:
-        """Of topics that are chosen whole, partitions that are added meanwhile are read, too."""
+        """Read `choices`. An unbounded read of a whole topic includes partitions added later."""
         super().__init__(consumer)
         self._admin, self._target, self._choices = admin, target, choices
         self._reading: BoundedReading | None = None
-        """Of a reading that has an end."""
+        """The state of a read that has an end, or None for an unbounded read."""
         self._looked_s = asyncio.get_running_loop().time()
-        """When it looked for new partitions."""
+        """When the last check for new partitions happened."""
 
     async def begin(self, wanted: Range) -> None:
-        """Place the consumer.
+        """Assign the partitions and seek to the start of the range.
 
-        Raises CommandFailed (no such partition, no such offset), ClientError.
+        Raises CommandFailed if a partition or offset does not exist, or ClientError.
         """
         bounds = await bounds_of(self._admin, await pairs_of(self._admin, self._choices))
         refuse_outside(wanted.start, bounds)
@@ -101,7 +100,7 @@ class RangeConsumption(Consumption):
             await self._consumer.seek(pair, offset)
 
     async def _offsets(self, place: Place, bounds: Bounds) -> dict[TopicPartition, int]:
-        """The place in each partition, or its start or end where it lies outside."""
+        """Resolve a position in each partition, clamped to the partition's start and end."""
         from streamlog.client import TopicPartition
 
         found = await offsets_at(self._admin, self._target, place, bounds)
@@ -124,18 +123,18 @@ class RangeConsumption(Consumption):
         from streamlog.client import ClientError
 
         try:
-            # The consumer itself would hear of them within a minute.
+            # The consumer itself could take up to a minute to notice them.
             pairs = await pairs_of(self._admin, self._choices)
         except ClientError as error:
             if not error.retriable:
                 raise
-            return  # the next time
+            return  # The next check tries again.
         if len(pairs) > len(self._consumer.assignment):
             self._consumer.assign(pairs, start="earliest")
 
 
 def tell_reset(reset: PositionReset) -> None:
-    """Records were deleted before they could be printed."""
+    """Report that records were deleted before they could be printed."""
     typer.echo(
         f"note: {reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
         f"the records from offset {reset.from_offset} up to there were deleted before "
@@ -145,7 +144,7 @@ def tell_reset(reset: PositionReset) -> None:
 
 
 def nobody_reads() -> bool:
-    """Whether the pipe that standard output goes to was closed at its other end."""
+    """Return whether the reader of standard output has closed the pipe."""
     poll = select.poll()
     poll.register(sys.stdout.fileno(), 0)
     return any(event & select.POLLERR for _, event in poll.poll(0))

@@ -1,8 +1,8 @@
-"""Reading as a member of a consumer group: what was printed is committed, and nothing else.
+"""Reads as a member of a consumer group, and commits exactly what was printed.
 
-A batch is committed once it was written and flushed: by the consumer itself when the next one is
-asked for, and at the end, also after Ctrl-C. Who can not write commits nothing of it; somebody else,
-or the next one, prints it again.
+A batch is committed after it has been written and flushed. The consumer commits it on the next
+poll, and the command commits the last batch when it ends, even after Ctrl-C. If a write fails, the
+batch is not committed, so another member or the next run prints it again.
 """
 
 from __future__ import annotations
@@ -24,14 +24,16 @@ if TYPE_CHECKING:
     from streamlog.client.consume.starting import Policy
 
 NOTHING_ASSIGNED_S: Final = 10.0
-"""A member that shall stop at the end, and is given nothing for so long, has nothing to read."""
+"""With `--exit`, a member stops if it is assigned no partitions for this long."""
 COMMIT_TIMEOUT_S: Final = 5.0
-"""At the end: how long the last commit may take."""
+"""How long the final commit may take."""
 
 
 def first_position(wanted: Range) -> Policy:
-    """Where partitions without a committed offset of the group are begun. Raises CommandFailed for
-    places that are not for groups."""
+    """Return where to start in partitions that have no committed offset.
+
+    Raises CommandFailed for a position that a consumer group cannot use.
+    """
     place, now_ms = wanted.start, time.time_ns() // 1_000_000
     if wanted.until is None:
         match place.kind:
@@ -52,20 +54,20 @@ def first_position(wanted: Range) -> Policy:
 
 
 class GroupConsumption(Consumption):
-    """One membership.
+    """Reads and prints records as a member of a consumer group.
 
-    Invariant: what is handed out and not printed is never committed.
+    Invariant: a record that was not printed is never committed.
     """
 
     def __init__(self, consumer: Consumer, *, exit_at_end: bool) -> None:
         super().__init__(consumer)
         self._exit_at_end = exit_at_end
         self._ends: dict[TopicPartition, int] = {}
-        """Of the partitions that this member was given, as they were then."""
+        """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None
 
     async def print(self, printer: Printer, count: int | None) -> int:
-        """Also commits what was printed."""
+        """Print records like the base class, and then commit them."""
         try:
             return await super().print(printer, count)
         finally:
@@ -73,7 +75,7 @@ class GroupConsumption(Consumption):
                 await self._commit()
 
     async def _commit(self) -> None:
-        """Commit what was printed last; without it that is printed again the next time."""
+        """Commit the last printed records, so that the next run does not print them again."""
         from streamlog.client import ClientError
 
         try:
@@ -87,8 +89,7 @@ class GroupConsumption(Consumption):
             )
 
     async def _at_end(self) -> bool:
-        """With `exit_at_end`: whether this member has read what there was when it was given its
-        partitions."""
+        """Return whether `exit_at_end` is set and each partition has reached its recorded end."""
         if not self._exit_at_end:
             return False
         member = self._consumer.membership
@@ -107,7 +108,7 @@ class GroupConsumption(Consumption):
         return True
 
     async def _position(self, pair: TopicPartition) -> int:
-        """Where this member is; before everything in one that was taken away meanwhile."""
+        """Return the member's position, or -1 if the partition has been revoked."""
         try:
             return await self._consumer.position(pair)
         except ValueError:
@@ -115,7 +116,6 @@ class GroupConsumption(Consumption):
 
 
 def tell_partitions(what: str, pairs: list[TopicPartition]) -> None:
-    """Tell somebody at a terminal what this member does with partitions: nothing moves while the
-    group settles."""
+    """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
     if pairs and sys.stderr.isatty():
         echo(f"note: this member {what} {partitions_text(sorted(pairs))}", err=True)

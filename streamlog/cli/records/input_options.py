@@ -24,9 +24,9 @@ from streamlog.tools.record_formats.record_fields import RecordFields
 from streamlog.tools.record_formats.template import unescape
 
 _CSV: Final = {"csv": None, "tsv": "\t"}
-"""The formats of tables, each with its delimiter if that is not detected."""
+"""Maps each tabular format to its delimiter, or to None if the delimiter is detected."""
 _JSON: Final = {"json": None, "json-records": True, "json-values": False}
-"""The formats of JSON, each with whether its objects are records if that is not detected."""
+"""Maps each JSON format to whether its objects are records, or to None if that is detected."""
 _SUFFIXES: Final = {".csv": "csv", ".tsv": "tsv", ".json": "json"}
 
 KeyField = Annotated[
@@ -244,8 +244,8 @@ def _ends(template: str | None, source: int) -> bool | None:
         return None
     if template.endswith((r"\r\n", "\r\n")) or not parser.ends_with_bytes(template):
         return True
-    # What somebody saved may have been saved on Windows; what a program sends is as the template
-    # says, and a carriage return at the end of a value belongs to it.
+    # A file may have been saved on Windows. Piped input follows the template exactly, so a carriage
+    # return at the end of a value belongs to the value.
     return None if stat.S_ISREG(os.fstat(source).st_mode) else False
 
 

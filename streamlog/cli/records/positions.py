@@ -1,8 +1,8 @@
-"""Places in a log as options take them; `streamlog.model.places` has their forms.
+"""Parses the options that take a log position. `streamlog.model.places` defines the forms.
 
-Every option that takes a place reads it here, and has `PLACES` in its help. A range is a place, and
-after a colon where it ends: `start:end`, `100:200`, `@-2h:@-1h`. What is read without an end goes on
-for ever.
+Every such option is parsed here, and has `PLACES` in its help. A range is a start position,
+optionally followed by a colon and an end position: `start:end`, `100:200` or `@-2h:@-1h`. A range
+without an end is read forever.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ _Read = TypeVar("_Read")
 _UNTIL: Final = re.compile(
     rf"(.+):({'|'.join(WORDS)}|@.*|[0-9]{{4}}-[0-9]{{2}}-.*|{AGO.pattern})", re.IGNORECASE
 )
-"""What may stand behind the colon of any place; times have colons of their own."""
+"""Splits a range at the colon before its end. Times contain colons of their own."""
 _OFFSETS: Final = re.compile(r"(start|earliest|beginning|oldest|[0-9]+):([0-9]+)", re.IGNORECASE)
 
 
 def parse_range(option: str, text: str, now_ms: int | None = None) -> Range:
-    """What `--from` says. `now_ms` is what relative times count from. Raises CommandFailed."""
+    """Parse the value of `--from`. Relative times count from `now_ms`. Raises CommandFailed."""
     split = _OFFSETS.fullmatch(text) or _UNTIL.fullmatch(text)
     start = parse_place(option, split[1] if split else text, now_ms)
     until = parse_place(option, split[2], now_ms) if split else None
@@ -39,12 +39,12 @@ def parse_range(option: str, text: str, now_ms: int | None = None) -> Range:
 
 
 def parse_place(option: str, text: str, now_ms: int | None = None) -> Place:
-    """One place. Raises CommandFailed, which lists the forms."""
+    """Parse one position. Raises CommandFailed with a list of the valid forms."""
     return _parsed(read_place, option, text, now_ms)
 
 
 def parse_time(option: str, text: str, now_ms: int | None = None) -> int:
-    """Unix milliseconds of a time, for options that take nothing else. Raises CommandFailed."""
+    """Parse a time into Unix milliseconds. Raises CommandFailed."""
     return _parsed(read_time, option, text, now_ms)
 
 

@@ -1,4 +1,4 @@
-"""A record as bytes to print: by a template, as a JSON object, or its value alone."""
+"""Formats a record for printing: by a template, as a JSON object, or as its bare value."""
 
 from __future__ import annotations
 
@@ -40,15 +40,17 @@ _OPTION: Final = "--format"
 
 
 def for_output(printer: Printer) -> Printer:
-    """A terminal gets control characters as escapes; a pipe or a file gets the bytes as they are."""
+    """Wrap a printer so that it escapes control characters if the output is a terminal."""
     if not sys.stdout.isatty():
         return printer
     return lambda record: printable_lines(printer(record)).encode()
 
 
 def template_printer(template: str) -> Printer:
-    """Prints by a template, whose own text may colour a terminal. Raises CommandFailed when it is
-    wrong."""
+    """Return a printer for a template. Raises CommandFailed if the template is invalid.
+
+    The template's own text is not escaped, so it can set terminal colours.
+    """
     writers = [
         _writer(piece) if isinstance(piece, Literal) else for_output(_writer(piece))
         for piece in parse_template(_OPTION, template, LETTERS)
@@ -59,21 +61,21 @@ def template_printer(template: str) -> Printer:
 
 
 def raw_printer(record: ConsumerRecord) -> bytes:
-    """The value, and nothing that says where it ends."""
+    """Return the value without a terminator."""
     return record.value or b""
 
 
 def json_printer(record: ConsumerRecord) -> bytes:
-    """One object on a line.
+    """Format a record as one line of JSON, which `produce --format json` can read.
 
-    Text is a string and null is null; bytes that are not UTF-8 are base64, and a field beside
-    them ("value_encoding": "base64") says so. `produce --format json` reads it.
+    UTF-8 text becomes a string and null stays null. Other bytes become base64, and are marked by a
+    field such as "value_encoding": "base64".
     """
     return json.dumps(json_fields(record), ensure_ascii=False).encode() + b"\n"
 
 
 def json_fields(record: ConsumerRecord) -> dict[str, Any]:
-    """Of that object."""
+    """Return the fields of a record's JSON object."""
     return {
         "topic": record.topic,
         "partition": record.partition,
@@ -93,7 +95,7 @@ _PLAIN: Final[Mapping[str, Printer]] = {
     "V": lambda record: b"%d" % (-1 if record.value is None else len(record.value)),
     "H": lambda record: b"%d" % len(record.headers),
 }
-"""Fields that take nothing in braces."""
+"""The template fields that take no argument in braces."""
 
 
 def _writer(piece: Piece) -> Printer:
@@ -121,7 +123,7 @@ def _writer(piece: Piece) -> Printer:
 
 
 def _time_writer(piece: Field) -> Printer:
-    """Times are in UTC; one that no calendar has is printed as its number."""
+    """Return a printer for the timestamp in UTC. An out-of-range time is printed as a number."""
     form = None if piece.argument is None else os.fsdecode(unescape(_OPTION, piece.argument))
     if form in {None, "ms"}:
         return lambda record: b"%d" % record.timestamp_ms
@@ -157,7 +159,7 @@ def _encoder(piece: Field) -> Callable[[bytes | None], bytes]:
 
 
 def _json_text(value: bytes | None) -> bytes:
-    """A JSON string, or null; what is not UTF-8 is replaced."""
+    """Encode a value as a JSON string or null. Invalid UTF-8 is replaced."""
     text = None if value is None else value.decode(errors="replace")
     return json.dumps(text, ensure_ascii=False).encode()
 
@@ -181,7 +183,7 @@ def _headers_writer(argument: str | None) -> Printer:
 
 
 class _Header(NamedTuple):
-    """A header as a record of its own, for the writers of key and value."""
+    """A header in the shape of a record, so that the key and value printers can format it."""
 
     key: bytes
     value: bytes | None

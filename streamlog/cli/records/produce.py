@@ -1,4 +1,4 @@
-"""`streamlog produce`: lines, CSV rows or JSON objects become records."""
+"""The `streamlog produce` command, which writes lines, CSV rows or JSON objects as records."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ TIMEOUT_S_MAX = 86_400
 
 
 class Compression(StrEnum):
-    """What batches are compressed with."""
+    """The values of `--compression`."""
 
     ZSTD = "zstd"
     NONE = "none"
@@ -268,7 +268,7 @@ def produce(
             progress,
         ):
             progress.trouble = lambda: producer.last_error
-            writer = await producer.writer(topic)  # an unknown topic is told before reading
+            writer = await producer.writer(topic)  # Fail on an unknown topic before reading.
             if partition is not None:
                 writer.queue_of(partition)
             production = Production(
@@ -289,11 +289,10 @@ def produce(
 
 
 class OldRecords(logging.Handler):
-    """What the producer warns applications of, in the command's words: retention will delete
-    records as soon as they are stored."""
+    """Prints a note when the producer warns that retention will delete new records at once."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        """The values of an event are attributes of its record."""
+        """Print a note for the two relevant events, whose fields are attributes of `record`."""
         event = vars(record)
         if record.msg == "timestamps_look_like_seconds":
             cause = f"have timestamps like {event['timestamp_ms']}: are those seconds, not milliseconds?"
@@ -306,7 +305,7 @@ class OldRecords(logging.Handler):
 
 
 def parse_header(text: str) -> tuple[str, bytes | None]:
-    """What `--header` says. Raises CommandFailed."""
+    """Parse a value of `--header`. Raises CommandFailed."""
     name, equals, value = text.partition("=")
     if not equals or not name:
         raise CommandFailed(f"--header {text!r} is not NAME=VALUE", EXIT_USAGE)
@@ -314,7 +313,7 @@ def parse_header(text: str) -> tuple[str, bytes | None]:
 
 
 def _speed(progress: Progress) -> str:
-    """Told on a terminal only: it differs from run to run."""
+    """Describe the throughput, but only on a terminal, because it differs from run to run."""
     if not sys.stderr.isatty() or not progress.records:
         return ""
     return (

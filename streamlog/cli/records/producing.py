@@ -1,4 +1,4 @@
-"""Sending the lines of an input, each as a record."""
+"""Sends each item of an input as a record."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ if TYPE_CHECKING:
     from streamlog.tools.record_formats.input_lines import Input
 
 QUIET_S: Final = 1.0
-"""After Ctrl-C; a command that goes on for longer says why."""
+"""If the command is still waiting this long after Ctrl-C, it prints why."""
 BLANKS_KEPT: Final = 1_000_000
 """The numbers of this many lines without a record are kept, to count records after a failure."""
 
 
 class Production:
-    """One writing to a topic.
+    """One run of `produce`, which sends an input to a topic and accounts for every line.
 
-    Invariant: `progress` counts the records that the producer took, in the order of the lines.
+    Invariant: `progress` counts the records that the producer accepted, in the order of the lines.
     """
 
     def __init__(
@@ -63,25 +63,29 @@ class Production:
         self._pacer = pacer
         self._report = report
         self._number = 0
-        """Of the last line that was sent or passed over."""
+        """The number of the last line that was sent or skipped."""
         self._interrupted = False
         self._exit_code = EXIT_INTERRUPTED
         self._gives_up = asyncio.Event()
         self._at_end = False
-        """The input has no other line."""
+        """Whether the whole input has been read."""
 
     async def send_all(self, source: AsyncIterator[list[bytes]]) -> None:
-        """Send what is read, to its end or until Ctrl-C or SIGTERM, and wait for the acknowledgements.
+        """Send the input until it ends or a signal arrives, and wait for the acknowledgements.
 
-        Whatever ends it early, it tells how many records are stored. Raises CommandFailed (a line
-        is no record, or records were not stored), typer.Exit (Ctrl-C), BrokenPipeError (nobody
-        reads the report), ClientError.
+        If the run ends early, it reports how many records are stored.
+
+        Raises:
+            CommandFailed: A line is not a valid record, or records were not stored.
+            typer.Exit: The user sent SIGINT or SIGTERM.
+            BrokenPipeError: The reader of the report closed the pipe.
+            ClientError: The producer failed.
         """
-        # Hundreds of thousands of records wait to be acknowledged, and none of them is garbage.
-        # Python would look at all of them again and again: a third of the time for a large file.
+        # Hundreds of thousands of records may await acknowledgement, and none is garbage. Scanning
+        # them repeatedly would take a third of the time for a large file.
         gc.freeze()
         gc.set_threshold(50_000, 20, 100)
-        # Else Ctrl-C is raised wherever the program is, within the producer for one.
+        # Without a handler, KeyboardInterrupt could be raised anywhere, even inside the producer.
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, self._interrupt, number)
         why = ""
@@ -104,7 +108,7 @@ class Production:
             raise CommandFailed(why + self.outcome())
 
     async def _send_lines(self, source: AsyncIterator[list[bytes]]) -> None:
-        """Until there are no more, or `_report.stop` is called."""
+        """Send lines until the input ends or `_report.stop` is called."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(None) as reading:
@@ -130,7 +134,7 @@ class Production:
             )
 
     def _interrupt(self, number: signal.Signals) -> None:
-        """Read no more; the second time: do not wait either."""
+        """Stop reading. On a second signal, also stop waiting for acknowledgements."""
         self._exit_code = 128 + number
         if self._interrupted:
             self._gives_up.set()
@@ -138,8 +142,10 @@ class Production:
         self._report.stop_now()
 
     async def _settle(self) -> None:
-        """Wait for the acknowledgements of what went out. Raises typer.Exit when somebody does not
-        want to, ClientError."""
+        """Wait until the sent records are acknowledged.
+
+        Raises typer.Exit if a second signal ends the wait, or ClientError.
+        """
         waits = [
             asyncio.ensure_future(self._producer.flush()),
             asyncio.ensure_future(self._gives_up.wait()),
@@ -161,8 +167,7 @@ class Production:
         waits[0].result()
 
     def outcome(self) -> str:
-        """How many records are stored, what became of the others, and where to go on. To be asked
-        after a `flush`."""
+        """Describe how many records are stored or failed, and where to resume. Flush first."""
         report = self._report
         records = self._progress.records - report.failed
         text = f"{counted(records, 'record')} {'is' if records == 1 else 'are'} stored"
@@ -181,7 +186,7 @@ class Production:
         return text + (f", which stores {again} of them again" if again > 0 else "")
 
     async def _send(self, lines: list[bytes]) -> None:
-        """Raises LineUnreadable; `_number` is that of the line before."""
+        """Send the lines. If this raises LineUnreadable, `_number` is the line before the bad one."""
         sent = 0
         while sent < len(lines):
             upto = len(lines)
@@ -193,7 +198,7 @@ class Production:
                 await self._producer.room()
 
     def _send_some(self, lines: Iterator[bytes]) -> int:
-        """Send while there is room; returns how many lines that were. Raises LineUnreadable."""
+        """Send lines while the producer has room, and return how many. Raises LineUnreadable."""
         from streamlog.client import NotReady, RecordRejected
 
         send, parse, delivery = self._writer.send_nowait, self._parse, self._report.delivery
@@ -206,7 +211,7 @@ class Production:
                 except LineUnreadable:
                     if line.strip():
                         raise
-                    record = None  # A blank line that cannot be a record is none.
+                    record = None  # Skip a blank line that cannot be parsed.
                 if record is None:
                     number += 1
                     blank += 1
@@ -226,7 +231,7 @@ class Production:
                 number += 1
                 size_bytes += len(line)
         except NotReady:
-            pass  # this line is sent again
+            pass  # The caller sends this line again.
         except (ValueError, RecordRejected) as error:
             raise LineUnreadable(str(error)) from None
         finally:
@@ -236,10 +241,10 @@ class Production:
         return number + 1 - first
 
     def _tell_keyless(self, line: bytes, number: int) -> None:
-        """Of the first line without its separator; others are no news."""
+        """Print a note for the first line that has no key separator, and none for later ones."""
         assert self._separator is not None
         if self._separator in line:
-            return  # the key is null
+            return  # The line has a separator, and its key is null.
         shown = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
         echo(

@@ -1,4 +1,4 @@
-"""What became of the records that were produced: where each is, or what went wrong."""
+"""Tracks where each produced record was stored, or why it failed."""
 
 from __future__ import annotations
 
@@ -15,38 +15,41 @@ if TYPE_CHECKING:
 
 
 Delivery = Callable[["RecordMetadata | None", "ClientError | None"], None]
-"""Called with where a record is stored (the offset is -1 when it is not known any more), or with
-why it is not."""
+"""A callback that receives a record's location or its error. The offset is -1 if it is no longer
+known.
+"""
 
 
 class ProduceReport:
-    """Collects acknowledgements, and prints them where somebody asked for it: each as it comes, or
-    a summary in JSON.
+    """Collects acknowledgements, and prints each one or a JSON summary if the user asked for it.
 
-    Invariant: every record that `delivery` was asked for is counted once, as stored or as failed.
+    Invariant: every record that has a `delivery` callback is counted once, as stored or as failed.
     """
 
     def __init__(self, topic: str, output: Output, *, each: bool) -> None:
         self._topic, self._output, self._each = topic, output, each
         self.failed = 0
         self.first_line = 0
-        """The lowest number of a line whose record failed; 0: there is none."""
+        """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
         self.may_go_on = True
-        """What went wrong was wrong with the records themselves; others may still be stored."""
+        """Whether all failures so far were rejections of single records, so that others can
+        succeed.
+        """
         self.stop: Callable[[], None] | None = None
-        """Called, once, to read no more lines."""
+        """A callback that stops the reading of input. It is called at most once."""
         self._stored = 0
         self._ranges: dict[int, tuple[int, int, int]] = {}
-        """Records, first offset, last offset by partition."""
+        """The record count, first offset and last offset of each partition."""
         self._lines: list[str] = []
         self._reader_gone = False
         self.delivery = self._deliveries()
 
     def _deliveries(self) -> Callable[[int], Delivery]:
-        """What the producer calls for the record of a line.
+        """Return a factory that makes the delivery callback for a line number.
 
-        It is a number that can be called: a closure for each record costs a third of sending it.
+        The callback is a callable int, because creating a closure per record would cost a third as
+        much as sending it.
         """
         failed, printed = self._add_failure, self._add_printed
         prints = self._each or self._output is Output.JSON
@@ -73,7 +76,7 @@ class ProduceReport:
             self.stop_now()
 
     def stop_now(self) -> None:
-        """What is still read would be lost, or is not wanted."""
+        """Stop reading input, because further records would be lost or are not wanted."""
         stop, self.stop = self.stop, None
         if stop is not None:
             stop()
@@ -117,17 +120,17 @@ class ProduceReport:
             sys.stdout.write("".join(lines))
             sys.stdout.flush()
         except BrokenPipeError:
-            self._reader_gone = True  # told by `check`: this is called by the event loop
+            self._reader_gone = True  # This runs in the event loop, so `check` raises the error.
 
     def check(self) -> None:
-        """Raises BrokenPipeError when nobody reads the report any more."""
+        """Print pending lines, and raise BrokenPipeError if the output has been closed."""
         if self._lines:
             self._print()
         if self._reader_gone:
             raise BrokenPipeError
 
     def finish(self, size_bytes: int, seconds: float) -> None:
-        """After the last acknowledgement: print the summary. Raises BrokenPipeError."""
+        """Print the summary after the last acknowledgement. Raises BrokenPipeError."""
         self.check()
         if self._each or self._output is not Output.JSON:
             return

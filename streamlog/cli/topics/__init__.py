@@ -1,1 +1,1 @@
-"""Commands about topics: what there is, how large it is, and changes of it."""
+"""The commands that list, describe and change topics."""

@@ -1,4 +1,4 @@
-"""`streamlog topic create`, `alter`, `add-partitions` and `delete`."""
+"""The `streamlog topic create`, `alter`, `add-partitions` and `delete` commands."""
 
 from __future__ import annotations
 
@@ -163,7 +163,7 @@ async def alter(
 
     lines: list[str] = []
     content: dict[str, Any] = {"topic": topic}
-    if replication_factor is not None:  # Refused more often: nothing is changed before.
+    if replication_factor is not None:  # Validate this before changing any setting.
         await admin.set_replication_factor(topic, replication_factor, validate_only=True)
     if has_settings:
         config = await admin.alter_topic(
@@ -254,7 +254,7 @@ async def delete(
         await confirm(question, yes=yes)
 
     rows: list[dict[str, Any]] = [{"topic": name} for name in names]
-    if dry_run or len(names) > 1:  # They are all there, before the first one is deleted.
+    if dry_run or len(names) > 1:  # Check that all exist before deleting any.
         counts = [len((await admin.describe_topic(name)).partitions) for name in names]
     if dry_run:
         for row, partitions in zip(rows, counts, strict=True):
@@ -266,13 +266,13 @@ async def delete(
     else:
         await _delete(admin, names)
         lines = [f"deleted {name}" for name in names]
-    # Of a single topic its fields stand alone, too.
+    # For a single topic, the JSON also has its fields at the top level.
     only = rows[0] if len(rows) == 1 else {}
     say("\n".join(lines), {**only, "topics": rows, "dry_run": dry_run}, output)
 
 
 async def _delete(admin: Admin, names: list[str]) -> None:
-    """One after the other. Raises ClientError, and CommandFailed when some are deleted already."""
+    """Delete the topics in turn. Raises ClientError, or CommandFailed after a partial success."""
     from streamlog.client import ClientError
 
     for number, name in enumerate(names):
@@ -286,8 +286,10 @@ async def _delete(admin: Admin, names: list[str]) -> None:
 
 
 def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> dict[str, str]:
-    """Text by key as the cluster takes it: numbers without units. A key that is unknown here is the
-    cluster's to judge, which may be newer. Raises CommandFailed."""
+    """Parse KEY=VALUE pairs, and convert values with units to plain numbers.
+
+    Unknown keys are passed on, because the cluster may be newer. Raises CommandFailed.
+    """
     parsed: dict[str, str] = {}
     for pair in pairs:
         key, equals, value = pair.partition("=")

@@ -1,4 +1,4 @@
-"""`streamlog topic` and `streamlog offsets`."""
+"""Declares the `topic` and `offsets` commands and their examples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`streamlog topic list`, `streamlog topic describe` and `streamlog offsets`."""
+"""The `streamlog topic list`, `streamlog topic describe` and `streamlog offsets` commands."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def _setting_rows(topic: TopicDescription) -> list[dict[str, Any]]:
 
 
 async def _partition_rows(admin: Admin, topic: TopicDescription) -> list[dict[str, Any]]:
-    """Offsets are absent where no leader answers."""
+    """Return one row per partition. The offsets are None if no leader answers."""
     from streamlog.client import ClientError
 
     pairs = [(topic.name, p.partition) for p in topic.partitions if p.leader_node_id]

@@ -1,5 +1,4 @@
-"""New partitions: the command that makes them waits until they have leaders, and tells of nodes that
-seem dead and hold replicas of them all the same."""
+"""Waits until new partitions have leaders, and warns about replicas on nodes that are down."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ LeadersTimeout = Annotated[
 
 
 async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
-    """Say on standard error which nodes can not store their replicas now."""
+    """Print a note if some of the topic's replicas are on nodes that are down."""
     from streamlog.client import PermissionDenied
 
     try:
@@ -52,7 +51,7 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
 
 
 async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -> None:
-    """Until every partition of the topic has a leader. Raises CommandFailed, ClientError."""
+    """Wait until every partition has a leader. Raises CommandFailed or ClientError."""
     from streamlog.client import PermissionDenied
 
     async def look() -> str | None:

@@ -1,4 +1,4 @@
-"""`streamlog topic trim`: delete old records before their retention does."""
+"""The `streamlog topic trim` command, which deletes old records ahead of retention."""
 
 from __future__ import annotations
 
@@ -78,11 +78,11 @@ async def trim(
 
 
 def _rows(bounds: Bounds, starts: Offsets) -> tuple[list[dict[str, Any]], int]:
-    """A row a partition, and how many offsets go: of records, and of control batches."""
+    """Return one row per partition, and the total number of deleted offsets."""
     rows = []
     for pair, new_start in starts.items():
         start = bounds[pair][0]
-        # A node that is behind may tell of an older start.
+        # A node that is behind may report an older start.
         new_start = max(start, new_start)
         rows.append(
             {
@@ -96,10 +96,10 @@ def _rows(bounds: Bounds, starts: Offsets) -> tuple[list[dict[str, Any]], int]:
 
 
 async def new_starts(admin: Admin, target: Target, bounds: Bounds, place: Place) -> Offsets:
-    """Where each partition shall begin. Raises CommandFailed, ClientError.
+    """Return the new start offset of each partition. Raises CommandFailed or ClientError.
 
-    An offset beyond the end of a partition is refused: it is a slip more likely than a wish to
-    delete everything, and for that there is `end`.
+    An offset beyond the end of a partition is refused, because it is probably a mistake. The
+    position `end` deletes everything.
     """
     wanted = await offsets_at(admin, target, place, bounds)
     beyond = [

@@ -276,7 +276,7 @@ class Node:
             # it holds. One whose recovery failed is left as it lies.
             undo.push_async_callback(parts.store.stop)
             undo.push_async_callback(parts.raft.stop)
-            self._keep(identity)
+            self._start_identity_check(identity)
         if identity.cluster_id != BLANK or self.settings.now.bootstraps_alone:
             # One that would found a cluster alone hears here who takes it for a member already.
             services = [*parts.raft.services(), *services]
@@ -355,7 +355,7 @@ class Node:
         except TimeoutError:
             _LOG.warning("time_unconfirmed", extra={"state": clock.state.value})
 
-    def _keep(self, identity: NodeIdentity) -> None:
+    def _start_identity_check(self, identity: NodeIdentity) -> None:
         """See now and then that the directory still tells it, until the node leaves."""
         keeper = IdentityKeeper(self._ports.disk, identity, self.fail)
         rounds = run_rounds(

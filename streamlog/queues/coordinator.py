@@ -37,8 +37,8 @@ from streamlog.queues.core.state import (
     change_of,
     key_of,
 )
-from streamlog.queues.logs import Logs
 from streamlog.queues.queue import Queue
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.topics import ends_of, require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
@@ -67,9 +67,12 @@ class Leading:
     """The queues of a partition, for one term."""
 
     def __init__(
-        self, state: Callable[[], State], make: Callable[[QueueState], Queue], logs: Logs
+        self,
+        state: Callable[[], State],
+        make: Callable[[QueueState], Queue],
+        topic_access: TopicAccess,
     ) -> None:
-        self._state, self._make, self._view = state, make, logs.view
+        self._state, self._make, self._view = state, make, topic_access.view
         self._tasks = TaskOwner(log_failure)
         self._known: dict[int, None] = {}
         """Ids of the queues that have a task."""
@@ -128,13 +131,18 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         codec: EntryCodec,
         clock: ClusterClock,
         settings: LiveSettings,
-        logs: Logs,
+        topic_access: TopicAccess,
         random: Random,
         limits: NodeLimits,
         caught_up: asyncio.Event,
     ) -> None:
         super().__init__(group, QueueMachine(), codec, clock, settings)
-        self._logs, self._random, self._time, self._limits = logs, random, clock, limits
+        self._topic_access, self._random, self._time, self._limits = (
+            topic_access,
+            random,
+            clock,
+            limits,
+        )
         self._caught_up = caught_up
         """It is set once the node has the metadata that it missed while it was down."""
 
@@ -147,9 +155,11 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             head, first_id = deepcopy(stored.head), recovery_epoch_of(self.term) * IDS_PER_RECOVERY
             head.next_message_id = max(head.next_message_id, first_id)
             stored = replace(stored, head=head)
-            return Queue(stored, self.execute, self._logs, self._clock, self._random, self._limits)
+            return Queue(
+                stored, self.execute, self._topic_access, self._clock, self._random, self._limits
+            )
 
-        return Leading(lambda: self.state, make, self._logs)
+        return Leading(lambda: self.state, make, self._topic_access)
 
     def follow(self, leading: Leading, records: Sequence[QueueChange], state: State) -> None:
         if any(each.head.revision == 1 for each in records):
@@ -165,15 +175,19 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         """Create a queue. The owner has the permissions that its definition needs."""
         definition = checked(request.definition)
         needed = bound_topics if request.validate_only else named_topics
-        await require_topics(self._logs.view, needed(definition))
-        ends = await ends_of(self._logs, bound_topics(definition) if request.from_end else ())
+        await require_topics(self._topic_access.view, needed(definition))
+        ends = await ends_of(
+            self._topic_access, bound_topics(definition) if request.from_end else ()
+        )
         head = QueueHead(
             name=request.queue,
             queue_id=self._random.getrandbits(64),
             revision=1,
             created_at_ms=self._clock.wall_ms(),
             recovery_epochs={
-                key_of(at): len(each) for at, each in self._logs.recoveries.items() if at in ends
+                key_of(at): len(each)
+                for at, each in self._topic_access.recoveries.items()
+                if at in ends
             },
         )
         change = change_of(head, {at: (end,) * PRIORITIES for at, end in ends.items()}, {}, {})
@@ -204,7 +218,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
         host: GroupHost,
         codec: EntryCodec,
         clock: ClusterClock,
-        logs: Logs,
+        topic_access: TopicAccess,
         random: Random,
     ) -> None:
         topic = InternalTopic(
@@ -219,7 +233,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
             codec=codec,
             clock=clock,
             settings=settings,
-            logs=logs,
+            topic_access=topic_access,
             random=random,
             limits=NodeLimits(),
             caught_up=cluster.caught_up,

@@ -22,9 +22,9 @@ from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import lacking_on_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import DEAD, SENDING
-from streamlog.queues.logs import Logs
 from streamlog.queues.owners import lacking
 from streamlog.queues.redrive import as_delivered
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1.record_pb2 import Record
 
 BATCH_RECORDS: Final = 250
@@ -38,11 +38,16 @@ class DeadLetters:
     def __init__(
         self,
         dispatcher: Dispatcher,
-        logs: Logs,
+        topic_access: TopicAccess,
         clock: Clock,
         commit: Callable[[], Awaitable[None]],
     ) -> None:
-        self._queue, self._logs, self._clock, self._commit = dispatcher, logs, clock, commit
+        self._queue, self._topic_access, self._clock, self._commit = (
+            dispatcher,
+            topic_access,
+            clock,
+            commit,
+        )
         self._due = asyncio.Event()
         self.problem = ""
 
@@ -79,13 +84,13 @@ class DeadLetters:
 
     async def _begin_batch(self) -> None:
         queue, name = self._queue, self._queue.config.dead_letter_topic
-        if (topic := self._logs.view.topic(name)) is None:
+        if (topic := self._topic_access.view.topic(name)) is None:
             why = f"dead.letter.topic {name!r} does not exist; create it, or change the setting"
             raise StreamlogError(Reason.UNKNOWN_TOPIC, why)
         self._check_permissions(name)
         to = topic.topic_id, partition_of(queue.head.name, len(topic.partitions))
-        outbox = await self._logs.next_outbox(queue.head.outbox, to)
-        queue.head.outbox.CopyFrom(outbox)
+        fenced_append = await self._topic_access.next_fenced_append(queue.head.outbox, to)
+        queue.head.outbox.CopyFrom(fenced_append)
         room = BATCH_BYTES
         for number, id_ in enumerate(list(islice(queue.open.by_phase[DEAD], BATCH_RECORDS))):
             if (room := room - queue.open.messages[id_].size_bytes) < 0 and number:
@@ -94,10 +99,10 @@ class DeadLetters:
 
     async def _send(self) -> None:
         queue, ids = self._queue, sorted(self._queue.open.by_phase[SENDING])
-        topic = self._logs.view.topic_by_id(queue.head.outbox.topic_id)
+        topic = self._topic_access.view.topic_by_id(queue.head.outbox.topic_id)
         # A batch for a former dead-letter topic must not wait for a permission that may never return.
         is_former = topic is not None and topic.name != queue.config.dead_letter_topic
-        if self._logs.is_deleted(queue.head.outbox.topic_id) or (
+        if self._topic_access.is_deleted(queue.head.outbox.topic_id) or (
             topic and is_former and self._lacking(topic.name)
         ):
             for id_ in ids:
@@ -105,28 +110,28 @@ class DeadLetters:
             return
         if topic is None:
             raise unavailable("this node does not know the dead-letter topic yet")
-        records = await self._logs.records([queue.open.messages[id_] for id_ in ids])
+        records = await self._topic_access.records([queue.open.messages[id_] for id_ in ids])
         self._check_permissions(topic.name)
         letters = [self._letter(i, r) for i, r in zip(ids, records, strict=True) if r is not None]
         if letters:
-            await self._logs.append(queue.head.outbox, letters)
+            await self._topic_access.append(queue.head.outbox, letters)
         for id_ in list(queue.open.by_phase[SENDING]):  # A forced recovery may have closed some.
             queue.open.close(id_)
         queue.counted.update(dead_letters=len(letters), deleted=len(ids) - len(letters))
 
     def _lacking(self, topic: str) -> str:
-        view, owner = self._logs.view, self._queue.owner
+        view, owner = self._topic_access.view, self._queue.owner
         return lacking(view, owner, Operation.WRITE, ResourceType.TOPIC, topic)
 
     def _check_permissions(self, topic: str) -> None:
-        why = lacking_on_topics(self._logs.view, self._queue, Operation.READ)
+        why = lacking_on_topics(self._topic_access.view, self._queue, Operation.READ)
         if why := why or self._lacking(topic):
             raise StreamlogError(Reason.PERMISSION_DENIED, why)
 
     def _letter(self, id_: int, record: Record) -> Record:
         """Without the record's id, expiry and age, which would act again."""
         message, delivery = self._queue.open.messages[id_], self._queue.open.delivery(id_)
-        topic = self._logs.view.topic_by_id(message.topic_id)
+        topic = self._topic_access.view.topic_by_id(message.topic_id)
         name = topic.name if topic else ""
         name, partition, offset, _ = as_delivered(self._queue, name, message, record)
         headers = dead_letter_headers(

@@ -22,7 +22,7 @@ from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import Message, key_of
-from streamlog.queues.logs import Batch, Logs
+from streamlog.queues.topic_access import Batch, TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
@@ -41,12 +41,12 @@ class Intake:
     def __init__(
         self,
         dispatcher: Dispatcher,
-        logs: Logs,
+        topic_access: TopicAccess,
         tasks: TaskOwner,
         now: Callable[[], Now],
         on_read: Callable[[], None],
     ) -> None:
-        self._queue, self._logs, self._tasks = dispatcher, logs, tasks
+        self._queue, self._topic_access, self._tasks = dispatcher, topic_access, tasks
         self._now, self._on_read = now, on_read
         self._readers: dict[tuple[PartitionId, range], asyncio.Task[None] | None] = {}
         """By partition and the priorities of a level."""
@@ -67,7 +67,7 @@ class Intake:
 
     def follow_topics(self) -> None:
         """After a change of the definition or of the cluster's metadata."""
-        queue, view = self._queue, self._logs.view
+        queue, view = self._queue, self._topic_access.view
         names, self._filters = bound_topics(queue.definition), {}
         for topic in filter(None, map(view.topic, names)):
             filters = [
@@ -78,7 +78,7 @@ class Intake:
                 if (topic.topic_id, number) not in queue.cursors:
                     queue.move((topic.topic_id, number), (0,) * PRIORITIES)
         for topic_id in dict.fromkeys(at[0] for at in queue.cursors if at[0] not in self._filters):
-            if view.topic_by_id(topic_id) or self._logs.is_deleted(topic_id):
+            if view.topic_by_id(topic_id) or self._topic_access.is_deleted(topic_id):
                 self._forget(topic_id)
         for partition in queue.cursors:
             self.follow_recovery(partition)
@@ -95,10 +95,10 @@ class Intake:
 
     def follow_recovery(self, partition: PartitionId) -> None:
         """Go back to where a forced recovery has cut the log, if there was one."""
-        queue, recoveries = self._queue, self._logs.recoveries.get(partition, ())
+        queue, recoveries = self._queue, self._topic_access.recoveries.get(partition, ())
         epoch = queue.head.recovery_epochs.get(key_of(partition), 0)
         if epoch > len(recoveries):
-            self._logs.evict(partition)
+            self._topic_access.evict(partition)
         elif epoch < len(recoveries) and partition in queue.cursors:
             queue.head.recovery_epochs[key_of(partition)] = len(recoveries)
             self._count_deleted(queue.rewind(partition, recoveries[epoch]))
@@ -152,7 +152,7 @@ class Intake:
 
     def follow_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
         """Take note of where a log starts and ends now."""
-        is_current = len(bounds.recoveries) == len(self._logs.recoveries.get(partition, ()))
+        is_current = len(bounds.recoveries) == len(self._topic_access.recoveries.get(partition, ()))
         if partition in self._queue.cursors and is_current:
             self._record_bytes[partition] = bounds.size_bytes / max(1, bounds.end - bounds.start)
             self._follow_log(partition, bounds.start, bounds.end)
@@ -168,11 +168,11 @@ class Intake:
                 self._saw_control_entry = False
                 for partition in list(self._queue.cursors):
                     with suppress(StreamlogError):
-                        self.follow_bounds(partition, await self._logs.bounds(partition))
+                        self.follow_bounds(partition, await self._topic_access.bounds(partition))
                 self._on_read()
 
     def _is_behind(self) -> bool:
-        queue, topics = self._queue, map(self._logs.view.topic_by_id, self._filters)
+        queue, topics = self._queue, map(self._topic_access.view.topic_by_id, self._filters)
         has_room = all(map(queue.open.has_room, range(queue.config.priority_levels)))
         is_sized = any(each.config.retention_bytes > 0 for each in topics if each)
         return bool(
@@ -195,7 +195,7 @@ class Intake:
                 self._read_until_ms,
             ):
                 known.pop(partition, None)
-        if self._logs.is_deleted(topic_id):
+        if self._topic_access.is_deleted(topic_id):
             self._count_deleted(dropped)
         else:
             queue.counted["purged"] += dropped
@@ -228,9 +228,9 @@ class Intake:
     async def _load(self, partition: PartitionId, level: range) -> None:
         offset = self._position(partition, level)
         self.problems.pop(partition, None)
-        if self._logs.cached(partition, offset):
+        if self._topic_access.cached(partition, offset):
             return
-        start, end = await self._logs.load(partition, offset)
+        start, end = await self._topic_access.load(partition, offset)
         if partition in self._queue.cursors:  # It may have been unbound meanwhile.
             self._follow_log(partition, start, end)
 
@@ -268,7 +268,7 @@ class Intake:
         offset, now, seen = self._position(partition, level), self._now(), 0
         stop, cursor = offset + TURN_RECORDS, self._queue.cursors[partition]
         last = None
-        while batch := self._logs.cached(partition, offset):
+        while batch := self._topic_access.cached(partition, offset):
             end = batch.header.end_offset
             offsets = range(offset, min(stop, end))
             if batch.records:

@@ -14,15 +14,15 @@ from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher
 from streamlog.queues.core.state import DELAYED, LEASED, READY, Delivery, Message
-from streamlog.queues.logs import Logs
 from streamlog.queues.redrive import as_delivered
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 
 _STATES: Final = {READY: "ready", LEASED: "leased", DELAYED: "delayed"}
 
 
 async def oldest_messages(
-    queue: Dispatcher, logs: Logs, topics: Collection[str], count: int
+    queue: Dispatcher, topic_access: TopicAccess, topics: Collection[str], count: int
 ) -> pb.PeekResponse:
     """Return up to `count` open messages that come from `topics`, which the caller may read.
 
@@ -35,9 +35,9 @@ async def oldest_messages(
             break
         messages.append(message)
         deliveries.append(queue.open.delivery(id_))
-    records, response = await logs.records(messages), pb.PeekResponse()
+    records, response = await topic_access.records(messages), pb.PeekResponse()
     for message, delivery, record in zip(messages, deliveries, records, strict=True):
-        if record is None or (topic := logs.view.topic_by_id(message.topic_id)) is None:
+        if record is None or (topic := topic_access.view.topic_by_id(message.topic_id)) is None:
             continue
         name, partition, offset, original = as_delivered(queue, topic.name, message, record)
         if name in topics:

@@ -35,10 +35,10 @@ from streamlog.queues.core.open_messages import Only
 from streamlog.queues.core.state import READY, QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import Intake
-from streamlog.queues.logs import Logs
 from streamlog.queues.peek import oldest_messages
 from streamlog.queues.redrive import Redrive, as_delivered
 from streamlog.queues.status import Status
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.topics import bounds_of, ends_of, require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange
@@ -76,20 +76,20 @@ class Queue:
         self,
         stored: QueueState,
         execute: Callable[[QueueChange], Awaitable[object]],
-        logs: Logs,
+        topic_access: TopicAccess,
         clock: Clock,
         random: Random,
         node_limits: NodeLimits,
     ) -> None:
-        self._execute, self._logs, self._clock = execute, logs, clock
+        self._execute, self._topic_access, self._clock = execute, topic_access, clock
         self._queue = Dispatcher(stored, self._now(), random.random)
         self._tasks = TaskOwner(self._task_failed)
         self._due, self._has_read = asyncio.Event(), asyncio.Event()
-        self._intake = Intake(self._queue, logs, self._tasks, self._now, self._on_read)
-        self._dead_letters = DeadLetters(self._queue, logs, clock, self._commit)
-        self._redrive = Redrive(self._queue, logs, self._now)
-        self._allowance = Allowance(self._queue, logs.view, node_limits)
-        self._status = Status(self._queue, self._intake, self._dead_letters, logs.view)
+        self._intake = Intake(self._queue, topic_access, self._tasks, self._now, self._on_read)
+        self._dead_letters = DeadLetters(self._queue, topic_access, clock, self._commit)
+        self._redrive = Redrive(self._queue, topic_access, self._now)
+        self._allowance = Allowance(self._queue, topic_access.view, node_limits)
+        self._status = Status(self._queue, self._intake, self._dead_letters, topic_access.view)
         self._receivers: dict[_Receiver, None] = {}
         self._receiver_shares = Shares(RECEIVERS_MAX)
         self._committed, self._committed_at_ms = stored.head.revision, -inf
@@ -118,16 +118,16 @@ class Queue:
     async def run(self) -> None:
         """Until it is deleted, or a change is not taken. Raises what kept one from being committed."""
         try:
-            self._logs.on_recovery[self._intake.follow_recovery] = None
-            self._logs.on_recovery[self._redrive.follow_recovery] = None
+            self._topic_access.on_recovery[self._intake.follow_recovery] = None
+            self._topic_access.on_recovery[self._redrive.follow_recovery] = None
             self.follow_topics()
             self._tasks.start(self._dead_letters.run(), "dead letters")
             self._tasks.start(self._intake.follow_ends(), "ends of topics")
             while await self._round():
                 await self._until_due()
         finally:
-            del self._logs.on_recovery[self._intake.follow_recovery]
-            del self._logs.on_recovery[self._redrive.follow_recovery]
+            del self._topic_access.on_recovery[self._intake.follow_recovery]
+            del self._topic_access.on_recovery[self._redrive.follow_recovery]
             self._has_ended = True
             self._allowance.release()
             for event in (*self._awaited.values(), *(each.served for each in self._receivers)):
@@ -201,7 +201,7 @@ class Queue:
         waited_ms = int(receiver.leased_at_ms - came_ms)
         response = pb.ReceiveResponse(lease_ms=granted.duration_ms, waited_ms=waited_ms)
         for id_, message, delivery in (each for each in leases if each[0] in records):
-            record, topic = records[id_], self._logs.view.topic_by_id(message.topic_id)
+            record, topic = records[id_], self._topic_access.view.topic_by_id(message.topic_id)
             if record is None or topic is None:
                 self._queue.counted["deleted"] += self._queue.drop([id_])
                 self._due.set()
@@ -214,7 +214,7 @@ class Queue:
                 self._due.set()
                 continue
             if original is not record and receiver.only is not None:
-                source = self._logs.view.topic(name)
+                source = self._topic_access.view.topic(name)
                 origin = source.topic_id if source else 0, partition
                 if origin not in receiver.only:
                     self._queue.open.note_origin(id_, origin)
@@ -243,7 +243,9 @@ class Queue:
         for part in by_partition.values():
             held = {id_: message for id_, message, _ in part if id_ in self._queue.open.messages}
             try:
-                records.update(zip(held, await self._logs.records([*held.values()]), strict=True))
+                records.update(
+                    zip(held, await self._topic_access.records([*held.values()]), strict=True)
+                )
             except StreamlogError as error:
                 failure = error
                 self._release(part, UNREADABLE_MS)
@@ -287,9 +289,9 @@ class Queue:
         """Change the definition. The caller has the permissions that the new one needs."""
         before = self._queue.definition
         after = altered(before, request)
-        await require_topics(self._logs.view, named_topics(request.definition))
+        await require_topics(self._topic_access.view, named_topics(request.definition))
         added = [name for name in bound_topics(after) if name not in self.topics]
-        ends = await ends_of(self._logs, added if request.from_end else ())
+        ends = await ends_of(self._topic_access, added if request.from_end else ())
         if self._queue.definition is not before:
             raise unavailable(f"queue {self.name} was altered meanwhile")
         is_taken_over = request.take_ownership or changes_owner(before, after)
@@ -304,11 +306,11 @@ class Queue:
         """Return the oldest messages without delivering them."""
         topics = self.topics  # The caller's permissions were checked for these.
         await self._catch_up()
-        return await oldest_messages(self._queue, self._logs, topics, request.max_messages)
+        return await oldest_messages(self._queue, self._topic_access, topics, request.max_messages)
 
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
         """See the proto file."""
-        queue, ends = self._queue, await ends_of(self._logs, self.topics)
+        queue, ends = self._queue, await ends_of(self._topic_access, self.topics)
         for partition in list(queue.cursors):
             queue.counted["purged"] += queue.skip_to(partition, ends.get(partition, 0))
         queue.counted["purged"] += queue.drop(queue.open.messages)
@@ -343,7 +345,7 @@ class Queue:
         """Read what the topics have now, as far as there is room and they answer soon."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
-                bounds = await bounds_of(self._logs, self.topics)
+                bounds = await bounds_of(self._topic_access, self.topics)
                 for partition, each in bounds.items():
                     self._intake.follow_bounds(partition, each)
                 ends = {partition: each.end for partition, each in bounds.items()}

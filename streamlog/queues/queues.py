@@ -11,10 +11,10 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.queues.coordinator import QueueCoordinators
 from streamlog.queues.holds import Holds
-from streamlog.queues.logs import Logs
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
 from streamlog.queues.schedule.service import ScheduleService
 from streamlog.queues.service import QueueService
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.serving.handlers import Handlers
 
 
@@ -32,13 +32,13 @@ class Queues:
         data: DataPlane,
     ) -> None:
         node_id, view, calls = settings.now.node_id, cluster.view, data.leader_calls
-        logs = Logs(data, cluster)
+        topic_access = TopicAccess(data, cluster)
         self.coordinators = QueueCoordinators(
-            settings, cluster, host, codec, clock, logs, ports.random
+            settings, cluster, host, codec, clock, topic_access, ports.random
         )
         self.service = QueueService(node_id, view, calls, self.coordinators)
         data.retention.gather_holds = Holds(view, calls).gather
-        self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, logs)
+        self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
         self._schedule_service = ScheduleService(view, calls, self.schedules)
 
     def services(self, handlers: Handlers) -> list[Service]:

@@ -20,7 +20,7 @@ from streamlog.queues.core.definition import bound_topics, check_range
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import Message, Resolved
 from streamlog.queues.intake import message_of, priority_of
-from streamlog.queues.logs import Logs
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
@@ -33,24 +33,26 @@ LOADS_MAX: Final = 16
 class Redrive:
     """Of one dispatcher. The caller commits before it answers."""
 
-    def __init__(self, dispatcher: Dispatcher, logs: Logs, now: Callable[[], Now]) -> None:
-        self._queue, self._logs, self._now = dispatcher, logs, now
+    def __init__(
+        self, dispatcher: Dispatcher, topic_access: TopicAccess, now: Callable[[], Now]
+    ) -> None:
+        self._queue, self._topic_access, self._now = dispatcher, topic_access, now
 
     def follow_topics(self) -> None:
         """After a change of the cluster's metadata."""
         for at in list(self._queue.resolved):
-            if self._logs.is_deleted(at[0]):
+            if self._topic_access.is_deleted(at[0]):
                 self._queue.resolve(at, Resolved())
             self.follow_recovery(at)
 
     def follow_recovery(self, at: PartitionId) -> None:
         """Offsets that a forced recovery gives anew are not resolved."""
-        queue, recoveries = self._queue, self._logs.recoveries.get(at, ())
+        queue, recoveries = self._queue, self._topic_access.recoveries.get(at, ())
         if at not in queue.resolved:
             return
         bounds, epoch = queue.resolved[at]
         if epoch > len(recoveries):
-            self._logs.evict(at)
+            self._topic_access.evict(at)
         elif epoch < len(recoveries):
             kept = offset_ranges.below(bounds, recoveries[epoch])
             queue.resolve(at, Resolved(tuple(kept), len(recoveries)))
@@ -60,12 +62,12 @@ class Redrive:
         """Raises StreamlogError."""
         if not (name := self._queue.config.dead_letter_topic):
             return pb.ResolvedDeadLetters()
-        if (topic := self._logs.view.topic(name)) is None:
+        if (topic := self._topic_access.view.topic(name)) is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"dead.letter.topic {name!r} does not exist")
         told = pb.ResolvedDeadLetters(topic=name, topic_id=topic.topic_id)
         for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
             if at in self._queue.resolved:
-                await self._logs.end(at)  # It tells of a forced recovery.
+                await self._topic_access.end(at)  # It tells of a forced recovery.
             told.partitions.add(bounds=self._queue.resolved.get(at, Resolved()).bounds)
         return told
 
@@ -95,12 +97,12 @@ class Redrive:
             response.taken += 1
         if not response.taken:
             raise refusal
-        queue.resolve(at, Resolved(tuple(bounds), len(self._logs.recoveries.get(at, ()))))
+        queue.resolve(at, Resolved(tuple(bounds), len(self._topic_access.recoveries.get(at, ()))))
         return response
 
     def _partition_of(self, request: pb.ResolveDeadLettersRequest) -> PartitionId:
         check_range("the number of letters", len(request.letters), 1, RESOLVE_LETTERS_MAX)
-        topic = self._logs.view.topic(self._queue.config.dead_letter_topic)
+        topic = self._topic_access.view.topic(self._queue.config.dead_letter_topic)
         if topic is None or (topic.name, topic.topic_id) != (request.topic, request.topic_id):
             raise _invalid(
                 f"topic {request.topic[:255]!r} with id {request.topic_id} is not the"
@@ -113,24 +115,24 @@ class Redrive:
         self, at: PartitionId, request: pb.ResolveDeadLettersRequest
     ) -> tuple[int, list[Message | None]]:
         """The log's start, and the first letters as messages; None for those that it has no more."""
-        end = await self._logs.end(at)
+        end = await self._topic_access.end(at)
         for letter in request.letters:
             check_range("offset", letter.offset, 0, end - 1)
             check_range("others_before", letter.others_before, 0, letter.offset)
         messages: list[Message | None] = []
         start = loads = 0
         for offset in (each.offset for each in request.letters):
-            if not loads or (offset >= start and not self._logs.cached(at, offset)):
+            if not loads or (offset >= start and not self._topic_access.cached(at, offset)):
                 if (loads := loads + 1) > LOADS_MAX:
                     break
-                start, _ = await self._logs.load(at, offset)
+                start, _ = await self._topic_access.load(at, offset)
             messages.append(self._message(at, offset, request) if offset >= start else None)
         return start, messages
 
     def _message(
         self, at: PartitionId, offset: int, request: pb.ResolveDeadLettersRequest
     ) -> Message:
-        batch, place = self._logs.cached(at, offset), f"{at[1]}/{offset} of {request.topic}"
+        batch, place = self._topic_access.cached(at, offset), f"{at[1]}/{offset} of {request.topic}"
         records = batch.records if batch else ()
         record = records[offset - batch.header.base_offset] if batch and records else Record()
         if batch is None or (origin := _origin(record, request.queue)) is None:

@@ -11,7 +11,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.per_partition import WIDTH_MAX
-from streamlog.queues.logs import Logs
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 
 NEW_TOPIC_S: Final = 0.5
@@ -29,16 +29,20 @@ async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name!r}")
 
 
-async def ends_of(logs: Logs, names: Iterable[str]) -> dict[PartitionId, int]:
+async def ends_of(topic_access: TopicAccess, names: Iterable[str]) -> dict[PartitionId, int]:
     """Return the end of each partition of the topics that exist. Raises StreamlogError."""
-    return {at: each.end for at, each in (await bounds_of(logs, names)).items()}
+    return {at: each.end for at, each in (await bounds_of(topic_access, names)).items()}
 
 
-async def bounds_of(logs: Logs, names: Iterable[str]) -> dict[PartitionId, ReadResponse]:
+async def bounds_of(
+    topic_access: TopicAccess, names: Iterable[str]
+) -> dict[PartitionId, ReadResponse]:
     """Return the bounds of each partition of the topics that exist. Raises StreamlogError."""
-    topics = filter(None, map(logs.view.topic, names))
+    topics = filter(None, map(topic_access.view.topic, names))
     partitions = [(each.topic_id, n) for each in topics for n in range(len(each.partitions))]
     bounds: list[ReadResponse] = []
     for first in range(0, len(partitions), WIDTH_MAX):
-        bounds += await asyncio.gather(*map(logs.bounds, partitions[first : first + WIDTH_MAX]))
+        bounds += await asyncio.gather(
+            *map(topic_access.bounds, partitions[first : first + WIDTH_MAX])
+        )
     return dict(zip(partitions, bounds, strict=True))

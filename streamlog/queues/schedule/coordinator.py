@@ -20,9 +20,9 @@ from streamlog.model.internal_topics import SCHEDULES
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.coordinator import log_failure
-from streamlog.queues.logs import Logs
 from streamlog.queues.schedule.sender import Sender
 from streamlog.queues.schedule.state import Command, ScheduleMachine, State
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.schedules_pb2 import ScheduleChange
 
 
@@ -77,12 +77,12 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
         codec: EntryCodec,
         clock: ClusterClock,
         settings: LiveSettings,
-        logs: Logs,
+        topic_access: TopicAccess,
         caught_up: asyncio.Event,
         group: ReplicatedGroup,
     ) -> None:
         super().__init__(group, ScheduleMachine(), codec, clock, settings)
-        self._logs, self._caught_up = logs, caught_up
+        self._topic_access, self._caught_up = topic_access, caught_up
 
     def now_ms(self) -> int:
         """Raises LEADER_NOT_AVAILABLE while the time is a guess: that may be years ahead."""
@@ -98,7 +98,7 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
         make = partial(
             Sender,
             execute=self.execute,
-            logs=self._logs,
+            topic_access=self._topic_access,
             now_ms=self.now_ms,
             caught_up=self._caught_up,
         )
@@ -125,7 +125,7 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
         host: GroupHost,
         codec: EntryCodec,
         clock: ClusterClock,
-        logs: Logs,
+        topic_access: TopicAccess,
     ) -> None:
         topic = InternalTopic(
             SCHEDULES,
@@ -134,7 +134,9 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
             lambda now: (now.groups_partitions, now.groups_replication_factor),
         )
         super().__init__(topic, cluster, host)
-        self._make = partial(ScheduleCoordinator, codec, clock, settings, logs, cluster.caught_up)
+        self._make = partial(
+            ScheduleCoordinator, codec, clock, settings, topic_access, cluster.caught_up
+        )
         cluster.view.on_policy_changed(self._policy_changed)
 
     def _policy_changed(self) -> None:

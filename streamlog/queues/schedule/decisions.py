@@ -106,14 +106,14 @@ def move(topic_id: int, id_: str, due_ms: int, state: State) -> Decided:
 
 
 def begin_round(
-    topic: Topic, outbox: Outbox, owners: Iterable[bytes], now_ms: int, state: State
+    topic: Topic, fenced_append: Outbox, owners: Iterable[bytes], now_ms: int, state: State
 ) -> Decided:
     """Begin a round with the first due messages of these owners, unless there is a round."""
     schedule = state.get(topic.topic_id, EMPTY)
     room_bytes = min(ROUND_BYTES, topic.config.max_batch_bytes)
     pending = merge(*(schedule.by_owner.get(each, ()) for each in owners), key=BY_TIME)
     ids = [each.id for each in fitting(_before(pending, now_ms), room_bytes)]
-    began = ScheduleRound(outbox=outbox, partition_count=len(topic.partitions), ids=ids)
+    began = ScheduleRound(outbox=fenced_append, partition_count=len(topic.partitions), ids=ids)
     change = ScheduleChange(topic_id=topic.topic_id, began=began)
     return Decision((change,) if ids and schedule.round is None else (), None)
 

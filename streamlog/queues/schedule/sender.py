@@ -14,9 +14,9 @@ from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import default_partitioner
 from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.logs import Logs
 from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.state import Command, Schedule, State
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.queues.v1.schedules_pb2 import ScheduleRound
 from streamlog.serving.error_mapping import to_streamlog_error
@@ -40,14 +40,19 @@ class Sender:
         self,
         topic_id: int,
         execute: Callable[[Command], Awaitable[object]],
-        logs: Logs,
+        topic_access: TopicAccess,
         now_ms: Callable[[], int],
         caught_up: asyncio.Event,
     ) -> None:
         """`caught_up` is set once the node has the metadata that it missed while it was down."""
         self._caught_up = caught_up
-        self._topic_id, self._execute, self._logs, self._now_ms = topic_id, execute, logs, now_ms
-        self._outbox, self._outbox_is_used = Outbox(), True
+        self._topic_id, self._execute, self._topic_access, self._now_ms = (
+            topic_id,
+            execute,
+            topic_access,
+            now_ms,
+        )
+        self._fenced_append, self._fenced_append_is_used = Outbox(), True
         self._stored: dict[int, None] = {}
         """Partitions that have their batch of the round."""
         self._tried: dict[int, None] = {}
@@ -78,19 +83,30 @@ class Sender:
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
         forget_ms = ended_ms + decisions.REMEMBERED_MS + FORGET_LATE_MS
         forget_ms = max(forget_ms, now_ms + self._held_ms(now_ms))
-        if self._logs.is_deleted(topic_id):
+        if self._topic_access.is_deleted(topic_id):
             await self._execute(partial(decisions.drop, topic_id))
         elif forget_ms < now_ms:
             await self._execute(partial(decisions.forget, topic_id, now_ms))
         elif schedule.round is not None:
             await self._send(schedule, schedule.round, now_ms)
             self.problem = ""
-        elif self._outbox_is_used:  # Ahead of time: it may take a call to the metadata's leader.
-            self._outbox = await self._logs.next_outbox(self._outbox, (topic_id, 0))
-            self._outbox_is_used = False
+        elif (
+            self._fenced_append_is_used
+        ):  # Ahead of time: it may take a call to the metadata's leader.
+            self._fenced_append = await self._topic_access.next_fenced_append(
+                self._fenced_append, (topic_id, 0)
+            )
+            self._fenced_append_is_used = False
         elif (due := self._due(schedule, now_ms)).allowed:
-            self._outbox_is_used, self._stored, self._tried, self._withdrawn = True, {}, {}, {}
-            begin = partial(decisions.begin_round, self._topic(), self._outbox, due.allowed, now_ms)
+            self._fenced_append_is_used, self._stored, self._tried, self._withdrawn = (
+                True,
+                {},
+                {},
+                {},
+            )
+            begin = partial(
+                decisions.begin_round, self._topic(), self._fenced_append, due.allowed, now_ms
+            )
             await self._execute(begin)
         else:
             self.problem = ""
@@ -100,13 +116,13 @@ class Sender:
                     await self.changed.wait()
 
     def _topic(self) -> Topic:
-        if (topic := self._logs.view.topic_by_id(self._topic_id)) is None:
+        if (topic := self._topic_access.view.topic_by_id(self._topic_id)) is None:
             raise unavailable("the coordinator does not know the topic yet")
         return topic
 
     def _due(self, schedule: Schedule, now_ms: int) -> holds.Due:
         topic = self._topic()
-        due = holds.find_due(self._logs.view, topic, schedule, now_ms)
+        due = holds.find_due(self._topic_access.view, topic, schedule, now_ms)
         if not self._caught_up.is_set() and (due.held or any(due.allowed)):
             raise unavailable("the coordinator has just started, and may have missed a revocation")
         holds.log_changes(topic, self._holds, due)
@@ -125,8 +141,8 @@ class Sender:
     async def _send(self, schedule: Schedule, round_: ScheduleRound, now_ms: int) -> None:
         batches: dict[int, list[Record]] = {}
         # A round that an earlier coordinator began may be in any partition already.
-        is_own = round_.outbox == self._outbox
-        held_reason = cache(partial(holds.held_reason, self._logs.view, self._topic()))
+        is_own = round_.outbox == self._fenced_append
+        held_reason = cache(partial(holds.held_reason, self._topic_access.view, self._topic()))
         for id_ in round_.ids:
             entry = schedule.entry(id_)
             record = entry.parsed().record
@@ -141,12 +157,12 @@ class Sender:
             return
 
         async def append(partition: int) -> None:
-            outbox = Outbox(partition=partition)
-            outbox.MergeFrom(round_.outbox)
+            fenced_append = Outbox(partition=partition)
+            fenced_append.MergeFrom(round_.outbox)
             is_first_try = partition not in self._tried
             self._tried[partition] = None
             try:
-                await self._logs.append(outbox, batches[partition])
+                await self._topic_access.append(fenced_append, batches[partition])
             except StreamlogError as error:
                 if (
                     is_first_try and error.reason is Reason.LEADER_NOT_AVAILABLE

@@ -4,7 +4,7 @@ import pytest
 
 from replication.ports import CallFailed
 from streamlog.model.access.entries import Quota
-from streamlog.queues import logs
+from streamlog.queues import topic_access
 from streamlog.queues.core.state import QueueMachine
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.processes.raw_client import good_batch
@@ -156,7 +156,7 @@ def test_purged_and_deleted_queues_take_no_old_receipt(world):
 
 
 def test_records_that_left_the_cache_are_read_again(world, monkeypatch):
-    monkeypatch.setattr(logs, "CACHE_BYTES", 0)
+    monkeypatch.setattr(topic_access, "CACHE_BYTES", 0)
     world.create()
     for value in numbers(5):
         world.send(value)

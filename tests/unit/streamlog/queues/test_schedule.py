@@ -7,9 +7,9 @@ import pytest
 
 from replication.ports import CallFailed
 from streamlog.model.partitioning import default_partitioner
-from streamlog.queues.logs import Logs
 from streamlog.queues.schedule import decisions, sorted_items
 from streamlog.queues.schedule.sorted_items import SortedItems
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1.schedule_service_pb2 import ScheduleState
 from tests.support.simulated.queue_world import values
 from tests.support.tiers import tiered
@@ -103,7 +103,7 @@ def test_they_are_on_time_in_the_partitions_of_their_keys(make_world, failover):
 @pytest.mark.parametrize("nodes", tiered([1, 3], quick=1))
 def test_each_is_stored_once_whenever_the_coordinator_dies(make_world, monkeypatch, nodes, step):
     world = make_world(nodes=nodes, partitions=2, snapshot_records=10)  # The round is the tenth.
-    append = Logs.append
+    append = TopicAccess.append
 
     async def stalling(logs, outbox, records):
         if step != "began" and not (step == "half stored" and outbox.partition):
@@ -111,7 +111,7 @@ def test_each_is_stored_once_whenever_the_coordinator_dies(make_world, monkeypat
         if step != "sent":
             await asyncio.Event().wait()
 
-    monkeypatch.setattr(Logs, "append", stalling)
+    monkeypatch.setattr(TopicAccess, "append", stalling)
     add(world, "later")
     due = soon(world, 2_000)
     assert all(add(world, id_, due=due) for id_ in "abcdefgh")

@@ -47,7 +47,7 @@ DECODED_BYTES: Final = 1 << 20
 """Of one read; a first batch may be larger."""
 BATCH_OVERHEAD_BYTES: Final = 1_500
 RECORD_OVERHEAD_BYTES: Final = 100
-OUTBOXES_MAX: Final = 10_000
+FENCED_PRODUCERS_MAX: Final = 10_000
 _STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
@@ -71,7 +71,7 @@ class Batch(NamedTuple):
         return self.header.uncompressed_bytes + overhead
 
 
-class Logs:
+class TopicAccess:
     """Of one node. Calls are tried once, and raise as `LeaderCalls.call`."""
 
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
@@ -87,7 +87,7 @@ class Logs:
         """Of those that had any; see ReadResponse."""
         self.on_recovery: dict[Callable[[PartitionId], None], None] = {}
         self._recoveries_heard = 0
-        self._outbox_epochs: dict[int, int] = {}
+        self._fenced_epochs: dict[int, int] = {}
         """The last that was given, by producer id."""
         calls.register("Read", ReadRequest, self._serve_read)
         calls.register("Append", AppendRequest, self._serve_append)
@@ -157,25 +157,27 @@ class Logs:
             found.append(records[offset - base] if records else None)
         return found
 
-    async def next_outbox(self, before: Outbox, to: PartitionId) -> Outbox:
+    async def next_fenced_append(self, before: Outbox, to: PartitionId) -> Outbox:
         """For a new batch; commit it before `append`, and only when the last batch is stored.
 
         Only the process that got a producer id counts its epochs on: a forced recovery puts `before` back.
         """
         producer_id, epoch = before.producer_id, before.epoch + 1
-        if self._outbox_epochs.pop(producer_id, None) != before.epoch or epoch > SEQUENCE_MAX:
+        if self._fenced_epochs.pop(producer_id, None) != before.epoch or epoch > SEQUENCE_MAX:
             producer_id, epoch = await self._cluster.allocate_producer_id(), 1
-        if len(self._outbox_epochs) >= OUTBOXES_MAX:
-            del self._outbox_epochs[next(iter(self._outbox_epochs))]
-        self._outbox_epochs[producer_id] = epoch
+        if len(self._fenced_epochs) >= FENCED_PRODUCERS_MAX:
+            del self._fenced_epochs[next(iter(self._fenced_epochs))]
+        self._fenced_epochs[producer_id] = epoch
         return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
 
-    async def append(self, outbox: Outbox, records: Sequence[Record]) -> None:
+    async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> None:
         """Store the batch unless it is stored. `timestamp_delta_ms` of the records is their time."""
         request = AppendRequest(
-            producer_id=outbox.producer_id, epoch=outbox.epoch, records={"records": records}
+            producer_id=fenced_append.producer_id,
+            epoch=fenced_append.epoch,
+            records={"records": records},
         )
-        to = outbox.topic_id, outbox.partition
+        to = fenced_append.topic_id, fenced_append.partition
         await self._calls.call(to, "Append", request, AppendResponse)
 
     async def _read(self, partition: PartitionId, offset: int | None) -> ReadResponse:

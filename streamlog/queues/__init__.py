@@ -1,10 +1,22 @@
-"""Queues: a second way to read topics, in which each record is leased and settled on its own (ADR 36).
+"""Implements queues, which read topics so that each record is leased and settled on its own.
 
-    any node: service ─ leader_calls ─▶ the coordinator: queue ─▶ core.dispatcher ─▶ `__queues`
-                                                 intake ─┘ └─ dead_letters
-                                                    └─ logs ─┘  the topics, wherever they are led
+A queue stores no records. It stores how far it has read, and the positions of its *open* messages,
+which are those that it has read and not finished with. Its dispatcher decides in memory. All
+decisions since the last commit become one record of `__queues`, and no caller learns of a decision
+before that record is committed (ADR 36).
 
-A queue keeps no records, only how far it has read and where its open messages are. Its dispatcher decides
-in memory; all that it decided since the last commit becomes one record, and nobody hears of a decision
-before that is committed.
+- `queues` connects the parts on a node.
+- `service` accepts calls on any node and forwards them to the queue's coordinator.
+- `coordinator` runs the queues of one partition of `__queues`.
+- `queue` answers the calls of one queue and commits its decisions.
+- `core` holds the replicated state and the dispatcher, without I/O.
+- `intake` reads records from the topics and turns them into messages.
+- `dead_letters` stores failed messages, and `redrive` redrives or purges them.
+- `peek` and `status` report on a queue without changing it.
+- `topic_access` reads and writes partitions on any node, and `topics` asks about whole topics.
+- `owners` and `allowance` apply the owner's permissions and share of the node.
+- `label_secrets` hides passwords in labels.
+- `holds` keeps retention from deleting unfinished messages.
+- `schedule` implements scheduled messages.
+- `v1` is the generated code of the stored and internal messages.
 """

@@ -74,7 +74,7 @@ class Allowance:
         self._queue.open.limit_to(max(OPEN_MESSAGES_ALWAYS, count + shares.room(self._user)))
 
     def release(self) -> None:
-        """Give back all that the queue has taken."""
+        """Return the queue's readers and open messages to the node's limits."""
         self._limits.open_messages.give(self._user, self._open_messages)
         self._limits.readers.give(self._user, self._readers)
         self._open_messages = self._readers = 0

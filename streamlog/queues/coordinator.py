@@ -1,4 +1,4 @@
-"""The coordinators of `__queues` on a node; one that leads runs the queues of its partition."""
+"""The coordinators of `__queues`. The leader of each partition runs the queues stored in it."""
 
 from __future__ import annotations
 
@@ -47,24 +47,25 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 RESTART_S: Final = 0.5
 IDS_PER_RECOVERY: Final = 1 << 48
-"""Workers may hold receipts for message ids that a forced recovery has forgotten."""
+"""Each forced recovery starts a new range of this many message ids, because workers may still hold
+receipts for ids that the recovery lost.
+"""
 
 _LOG = logging.getLogger(__name__)
 
 
 def log_failure(error: BaseException) -> None:
-    """Of a coordinator that can not replay its log, or a defect."""
+    """Log a coordinator's failure, with a traceback unless it is a replication error."""
     defect = None if isinstance(error, ReplicationError) else error
     _LOG.error("queue_coordinator_failed", exc_info=defect, extra={"reason": str(error)})
 
 
 def unknown_queue(name: str) -> StreamlogError:
-    """The error."""
     return StreamlogError(Reason.UNKNOWN_QUEUE, f"no queue is named {name!r}", {"queue": name})
 
 
 class Leading:
-    """The queues of a partition, for one term."""
+    """Runs the queues of one partition for one term, and restarts a queue that fails."""
 
     def __init__(
         self,
@@ -78,7 +79,7 @@ class Leading:
         """Ids of the queues that have a task."""
         self.running: dict[int, Queue] = {}
         self.failures: dict[int, str] = {}
-        """Why one is between two runs."""
+        """The last error of each queue that is waiting to restart."""
         self._is_on_duty = False
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
@@ -88,7 +89,7 @@ class Leading:
         self._is_on_duty = False
 
     def start_new(self) -> None:
-        """Run the queues that are not running."""
+        """Start a task for each stored queue that has none."""
         for name, stored in sorted(self._state().items()) if self._is_on_duty else ():
             if (queue_id := stored.head.queue_id) not in self._known:
                 self._known[queue_id] = None
@@ -122,7 +123,7 @@ class Leading:
 
 
 class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
-    """Of one partition."""
+    """Creates and finds the queues that are stored in one partition of `__queues`."""
 
     def __init__(
         self,
@@ -198,7 +199,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         return pb.CreateQueueResponse(created=bool(await self.execute(change)))
 
     async def queue(self, name: str) -> Queue:
-        """Raises UNKNOWN_QUEUE, LEADER_NOT_AVAILABLE."""
+        """Return the running queue. Raises UNKNOWN_QUEUE or LEADER_NOT_AVAILABLE."""
         stored = self.state.get(name) or await self.read(lambda state: state.get(name))
         if stored is None:
             raise unknown_queue(name)
@@ -209,7 +210,11 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
 
 
 class QueueCoordinators(Coordinators[QueueCoordinator]):
-    """Of a node; as many, with as many replicas, as those of consumer groups."""
+    """Manages the queue coordinators of a node.
+
+    `__queues` takes its partition count and replication factor from the settings for consumer
+    groups.
+    """
 
     def __init__(
         self,
@@ -240,7 +245,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
         )
 
     def running(self) -> list[Queue]:
-        """The queues that this node coordinates."""
+        """Return the queues that run on this node."""
         leading = (each.leading() for each in self.coordinators() if each.leads)
         return [queue for each in leading for queue in each.running.values()]
 

@@ -1,9 +1,11 @@
-"""Stores a queue's dead messages in its dead-letter topic, each exactly once.
+"""Stores each of a queue's dead messages in its dead-letter topic exactly once.
 
-A batch is committed to the queue's log, with a producer epoch of its own, before it is sent. Whoever finds
-it there sends it again, and the topic knows a repetition by that epoch.
+Each batch is a fenced append: the queue commits it to its own log, with a new producer epoch,
+before sending it. A later coordinator that finds the batch there sends it again, and the topic
+recognizes the duplicate by that epoch.
 
-Each try needs the owner's permission to read the queue's topics and to write the dead-letter topic.
+Each attempt needs the owner's permission to read the queue's topics and to write the dead-letter
+topic.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ RETRY_S: Final = 0.25
 
 
 class DeadLetters:
-    """Of one dispatcher."""
+    """Moves the dead messages of one queue to its dead-letter topic, one batch at a time."""
 
     def __init__(
         self,
@@ -53,16 +55,16 @@ class DeadLetters:
 
     @property
     def waiting(self) -> int:
-        """Messages."""
+        """The number of dead messages that are not stored yet."""
         return sum(len(self._queue.open.by_phase[phase]) for phase in (DEAD, SENDING))
 
     def look_for_work(self) -> None:
-        """After messages may have died."""
+        """Wake `run` if dead messages are waiting."""
         if self.waiting:
             self._due.set()
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Store dead messages until the task is cancelled."""
         while True:
             try:
                 if self._queue.open.by_phase[SENDING]:
@@ -129,7 +131,9 @@ class DeadLetters:
             raise StreamlogError(Reason.PERMISSION_DENIED, why)
 
     def _letter(self, id_: int, record: Record) -> Record:
-        """Without the record's id, expiry and age, which would act again."""
+        """Build a dead letter. It omits the record's id, expiry and timestamp, which would
+        otherwise take effect again.
+        """
         message, delivery = self._queue.open.messages[id_], self._queue.open.delivery(id_)
         topic = self._topic_access.view.topic_by_id(message.topic_id)
         name = topic.name if topic else ""

@@ -30,13 +30,13 @@ from streamlog.v1.record_pb2 import Record
 TURN_RECORDS: Final = 500
 ENDS_S: Final = 2.0
 RETRY_S: Final = (0.05, 1.0)
-"""First and longest pause."""
+"""The first and the longest pause between retries."""
 
 _LOG = logging.getLogger(__name__)
 
 
 class Intake:
-    """Of one dispatcher."""
+    """Runs the readers of one queue and passes their records to its dispatcher."""
 
     def __init__(
         self,
@@ -49,13 +49,13 @@ class Intake:
         self._queue, self._topic_access, self._tasks = dispatcher, topic_access, tasks
         self._now, self._on_read = now, on_read
         self._readers: dict[tuple[PartitionId, range], asyncio.Task[None] | None] = {}
-        """By partition and the priorities of a level."""
+        """The reader tasks, keyed by partition and by the priorities of a level."""
         self._filters: dict[int, list[RecordFilter]] = {}
-        """By topic id; none: all records."""
+        """The filters of each topic id. An empty list accepts all records."""
         self._turns = [asyncio.Lock() for _ in range(PRIORITIES)]
         self._room = [asyncio.Event() for _ in range(PRIORITIES)]
         self.ends: dict[PartitionId, int] = {}
-        """As they were last heard of."""
+        """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
         self._starts: dict[PartitionId, int] = {}
         self._saw_control_entry = False
@@ -66,7 +66,7 @@ class Intake:
         """For each level, the timestamp of the record at which it stopped reading."""
 
     def follow_topics(self) -> None:
-        """After a change of the definition or of the cluster's metadata."""
+        """Update cursors and readers after the definition or the cluster's metadata has changed."""
         queue, view = self._queue, self._topic_access.view
         names, self._filters = bound_topics(queue.definition), {}
         for topic in filter(None, map(view.topic, names)):
@@ -106,14 +106,17 @@ class Intake:
             self._on_read()
 
     def look_for_room(self) -> None:
-        """After messages were leased or closed."""
+        """Wake the readers of each level that has room again."""
         for level in range(self._queue.config.priority_levels):
             if self._queue.open.has_room(level):
                 self._room[level].set()
 
     async def read_for(self, partitions: frozenset[PartitionId]) -> bool:
-        """A turn for one of these, however much of others was read ahead: the receivers of those may be
-        slow, or gone. False: none can have one. Raises StreamlogError."""
+        """Read from one of these partitions, ignoring the read-ahead limit.
+
+        Messages of other partitions may fill that limit while their receivers are slow or gone.
+        Return False if none of these partitions can be read. Raises StreamlogError.
+        """
         unread = (
             (at, level)
             for at, level in self._readers
@@ -130,7 +133,7 @@ class Intake:
         return key is not None
 
     def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
-        """Or has no room to."""
+        """Return whether every reader has reached these ends or has no room to continue."""
         return all(
             self._position(at, level) >= ends.get(at, 0) or not self._queue.open.has_room(level[0])
             for at, level in self._readers
@@ -204,7 +207,7 @@ class Intake:
         pause_s, room = RETRY_S[0], self._room[level[0]]
         while True:
             try:
-                # What may take long is done out of turn.
+                # Slow loads happen outside the lock, so they do not block other partitions.
                 is_at_end = self._position(partition, level) >= self.ends.get(partition, 0)
                 if is_at_end or pause_s > RETRY_S[0]:
                     await self._load(partition, level)
@@ -319,7 +322,9 @@ class Intake:
 def message_of(
     at: PartitionId, offset: int, batch: Batch, record: Record, priority: int
 ) -> Message:
-    """Keys with the same hash only wait for each other."""
+    """Build the message for a record. A collision of key hashes only makes two keys wait for each
+    other.
+    """
     return Message(
         *at,
         offset,
@@ -332,7 +337,7 @@ def message_of(
 
 
 def priority_of(record: Record) -> int:
-    """By its header; 0 without one."""
+    """Return the priority in the record's header, or 0 if it has none."""
     for header in record.headers:
         if header.name == PRIORITY_HEADER and (digits := header.value[:9]).isdigit():
             return min(int(digits), PRIORITIES - 1)

@@ -1,7 +1,7 @@
-"""One queue at its coordinator: answers calls, in rounds of deciding and committing.
+"""Runs one queue at its coordinator, in rounds that make decisions and then commit them.
 
-Invariant: what the dispatcher decided is told only when the change that has it is committed. After a
-change that failed, this object ends, and another begins with what is committed.
+Invariant: a caller learns of a decision only after the change that contains it is committed. If a
+change fails, the `Queue` ends, and a new one starts from the committed state.
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ from streamlog.v1.record_pb2 import Record
 RECEIVERS_MAX: Final = 10_000
 """The calls that may wait at one queue. Their users divide this limit."""
 ROUND_MESSAGES: Final = 2_000
-"""After so many leases a round serves no further receiver."""
+"""A round serves no further receivers once it has leased this many messages."""
 CURSORS_MS: Final = 1_000
-"""What was only read is committed so often."""
+"""The interval between commits while only the cursors have moved."""
 CATCH_UP_S: Final = 2.0
 UNREADABLE_MS: Final = 1_000
-"""Delay of messages whose records can not be read at the moment."""
+"""The redelivery delay of messages whose records cannot be read at the moment."""
 _RECEIPT: Final = struct.Struct(">QQQ")
-"""Queue id, message id, lease."""
+"""The layout of a receipt: queue id, message id and lease."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -94,7 +94,7 @@ class Queue:
         self._receiver_shares = Shares(RECEIVERS_MAX)
         self._committed, self._committed_at_ms = stored.head.revision, -inf
         self._awaited: dict[int, asyncio.Event] = {}
-        """By revision."""
+        """The events on which callers wait for a commit, by revision."""
         self._defect: BaseException | None = None
         self._is_deleted = self._has_ended = False
         self._told_trip_ms = -inf
@@ -107,16 +107,18 @@ class Queue:
 
     @property
     def topics(self) -> list[str]:
-        """Whose records it delivers."""
+        """The names of the topics that the queue reads."""
         return bound_topics(self._queue.definition)
 
     @property
     def open_count(self) -> int:
-        """Of its messages."""
+        """The number of messages that the queue has read and not finished with."""
         return len(self._queue.open.messages)
 
     async def run(self) -> None:
-        """Until it is deleted, or a change is not taken. Raises what kept one from being committed."""
+        """Run until the queue is deleted or a change is refused. Raises the error of a failed
+        commit.
+        """
         try:
             self._topic_access.on_recovery[self._intake.follow_recovery] = None
             self._topic_access.on_recovery[self._redrive.follow_recovery] = None
@@ -146,7 +148,7 @@ class Queue:
     # Calls of workers.
 
     async def receive(self, request: pb.ReceiveRequest, user: str) -> pb.ReceiveResponse:
-        """Receivers are served in the order they came."""
+        """Lease messages to a worker. Waiting receivers are served in order of arrival."""
         check_range("max_messages", request.max_messages, 0, limits.RECEIVE_MESSAGES_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         check_range("lease_ms", request.lease_ms, 0, limits.DURATION_MS_MAX)
@@ -174,7 +176,7 @@ class Queue:
                 async with asyncio.timeout(request.wait_ms / 1_000 or None):
                     await receiver.served.wait()
             if topics != self.topics or (self._has_ended and not receiver.leases):
-                raise self._restarting()  # The caller's rights are checked again.
+                raise self._restarting()  # The retry checks the permissions again.
             return await self._delivery(receiver, came_ms)
         except BaseException as error:
             self._release(receiver.leases, UNREADABLE_MS if isinstance(error, Exception) else 0)
@@ -183,7 +185,11 @@ class Queue:
             self._receivers.pop(receiver, None)
 
     def _only(self, request: pb.ReceiveRequest) -> Only:
-        """With the partitions of dead letters: only its record tells where a redriven one came from."""
+        """Return the partitions that the receiver accepts.
+
+        They include the dead-letter partitions, because the origin of a redriven message is known
+        only once its record is read.
+        """
         if not request.partitions:
             return None
         if request.several_per_key:
@@ -234,7 +240,9 @@ class Queue:
         return response
 
     async def _records(self, leases: Iterable[Lease]) -> dict[int, Record | None]:
-        """By message id. Those of a partition that can not be read go back, and hold up no others."""
+        """Return the records by message id. Leases in an unreadable partition are released, so they
+        do not delay the others.
+        """
         by_partition: dict[PartitionId, list[Lease]] = {}
         for each in leases:
             by_partition.setdefault(each[1][:2], []).append(each)
@@ -260,7 +268,7 @@ class Queue:
             self._due.set()
 
     async def settle(self, request: pb.SettleRequest) -> pb.SettleResponse:
-        """A request that is refused changes nothing."""
+        """Apply and commit a worker's settlements. A refused request changes nothing."""
         count = sum(len(each.receipts) or 1 for each in request.settlements)
         check_range("the number of receipts", count, 1, limits.SETTLE_RECEIPTS_MAX)
         for each in request.settlements:
@@ -309,7 +317,7 @@ class Queue:
         return await oldest_messages(self._queue, self._topic_access, topics, request.max_messages)
 
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
-        """See the proto file."""
+        """Drop the open messages and skip to the current end of each topic."""
         queue, ends = self._queue, await ends_of(self._topic_access, self.topics)
         for partition in list(queue.cursors):
             queue.counted["purged"] += queue.skip_to(partition, ends.get(partition, 0))
@@ -318,19 +326,19 @@ class Queue:
         return pb.PurgeQueueResponse()
 
     async def delete(self, _: pb.DeleteQueueRequest) -> pb.DeleteQueueResponse:
-        """See the proto file."""
+        """Delete the queue and wait for the commit."""
         self._is_deleted = True
         await self._commit()
         return pb.DeleteQueueResponse()
 
     async def resolve(self, request: pb.ResolveDeadLettersRequest) -> pb.ResolveDeadLettersResponse:
-        """See the proto file."""
+        """Redrive or purge dead letters and wait for the commit."""
         response = await self._redrive.resolve(request)
         await self._commit()
         return response
 
     async def describe(self, request: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
-        """See the proto file."""
+        """Catch up with the topics, commit, and describe the queue."""
         await self._catch_up()
         resolved = await self._redrive.describe() if request.with_resolved else None
         self._queue.tick(self._now())
@@ -342,7 +350,7 @@ class Queue:
         return self._status.description(self._now(), len(self._receivers))
 
     async def _catch_up(self) -> None:
-        """Read what the topics have now, as far as there is room and they answer soon."""
+        """Read to the topics' current ends, as far as there is room, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
                 bounds = await bounds_of(self._topic_access, self.topics)
@@ -354,7 +362,7 @@ class Queue:
                     await self._has_read.wait()
 
     async def _read_for(self, only: frozenset[PartitionId]) -> None:
-        """Until one of these partitions has a message, if they answer soon."""
+        """Read these partitions until one offers a message, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
                 while not self._queue.open.has_offers(only) and await self._intake.read_for(only):
@@ -363,7 +371,7 @@ class Queue:
     # Rounds.
 
     async def _round(self) -> bool:
-        """Returns whether to go on."""
+        """Make the decisions that are due and commit them. Return whether to continue."""
         if self._defect is not None:
             raise self._defect
         queue, now = self._queue, self._now()
@@ -428,7 +436,7 @@ class Queue:
         return self._committed_at_ms + CURSORS_MS if self._queue.has_read else inf
 
     async def _commit(self, revision: int = 0) -> None:
-        """Wait for a revision; by default for the one with all that is decided now."""
+        """Wait until a revision is committed, by default the one with all decisions so far."""
         if not revision:
             revision = self._queue.head.revision + 1
             self._due.set()

@@ -1,4 +1,4 @@
-"""The parts that serve queues on a node, wired to each other."""
+"""Connects the parts that serve queues and scheduled messages on a node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from streamlog.serving.handlers import Handlers
 
 
 class Queues:
-    """Of one node."""
+    """Owns a node's coordinators and gRPC services for queues and scheduled messages."""
 
     def __init__(
         self,
@@ -42,15 +42,15 @@ class Queues:
         self._schedule_service = ScheduleService(view, calls, self.schedules)
 
     def services(self, handlers: Handlers) -> list[Service]:
-        """For the listeners."""
+        """Return QueueService and ScheduleService for the listeners."""
         return [self.service.service(handlers), self._schedule_service.service(handlers)]
 
     async def start(self) -> None:
-        """The node knows its metadata already."""
+        """Start the coordinators. The node must already have loaded its metadata."""
         await self.coordinators.start()
         await self.schedules.start()
 
     async def stop(self) -> None:
-        """Calls that wait fail, and are repeated at other nodes."""
+        """Stop the coordinators. Waiting calls fail, and are retried at other nodes."""
         await self.coordinators.stop()
         await self.schedules.stop()

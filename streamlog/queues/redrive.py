@@ -1,9 +1,10 @@
-"""Resolves a queue's dead letters: redrives or purges them.
+"""Resolves a queue's dead letters, which means that it redrives or purges them.
 
-A redrive copies nothing, so no other reader of the source topic sees it: the dead letter's own place is
-opened as a message.
+A redrive copies nothing, so other readers of the source topic do not see it. Instead, the queue
+opens a message that points to the dead letter's own offset.
 
-Invariant: the change that opens it adds its offset to the resolved ones, and none of these is opened again.
+Invariant: the change that opens such a message also marks its offset as resolved, and a resolved
+offset is never opened again.
 """
 
 from __future__ import annotations
@@ -25,13 +26,13 @@ from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
 RANGES_MAX: Final = 10_000
-"""Of one queue."""
+"""The most ranges of resolved offsets that one queue stores."""
 LOADS_MAX: Final = 16
-"""After so many reads of the topic a call takes no further letters."""
+"""A call accepts no further dead letters after this many reads of the topic."""
 
 
 class Redrive:
-    """Of one dispatcher. The caller commits before it answers."""
+    """Resolves the dead letters of one queue. The caller must commit before it responds."""
 
     def __init__(
         self, dispatcher: Dispatcher, topic_access: TopicAccess, now: Callable[[], Now]
@@ -39,14 +40,14 @@ class Redrive:
         self._queue, self._topic_access, self._now = dispatcher, topic_access, now
 
     def follow_topics(self) -> None:
-        """After a change of the cluster's metadata."""
+        """Forget the resolved offsets that a topic's deletion or recovery has made invalid."""
         for at in list(self._queue.resolved):
             if self._topic_access.is_deleted(at[0]):
                 self._queue.resolve(at, Resolved())
             self.follow_recovery(at)
 
     def follow_recovery(self, at: PartitionId) -> None:
-        """Offsets that a forced recovery gives anew are not resolved."""
+        """Mark the offsets that a forced recovery reuses as unresolved."""
         queue, recoveries = self._queue, self._topic_access.recoveries.get(at, ())
         if at not in queue.resolved:
             return
@@ -59,7 +60,7 @@ class Redrive:
             queue.counted["deleted"] += queue.rewind(at, recoveries[epoch])
 
     async def describe(self) -> pb.ResolvedDeadLetters:
-        """Raises StreamlogError."""
+        """Return the resolved offsets of the dead-letter topic. Raises StreamlogError."""
         if not (name := self._queue.config.dead_letter_topic):
             return pb.ResolvedDeadLetters()
         if (topic := self._topic_access.view.topic(name)) is None:
@@ -67,12 +68,12 @@ class Redrive:
         told = pb.ResolvedDeadLetters(topic=name, topic_id=topic.topic_id)
         for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
             if at in self._queue.resolved:
-                await self._topic_access.end(at)  # It tells of a forced recovery.
+                await self._topic_access.end(at)  # This detects a forced recovery.
             told.partitions.add(bounds=self._queue.resolved.get(at, Resolved()).bounds)
         return told
 
     async def resolve(self, request: pb.ResolveDeadLettersRequest) -> pb.ResolveDeadLettersResponse:
-        """A request that is refused changes nothing."""
+        """Resolve as many of the dead letters as fit. A refused request changes nothing."""
         queue, at = self._queue, self._partition_of(request)
         start, messages = await self._read(at, request)
         bounds = list(queue.resolved.get(at, Resolved()).bounds)
@@ -114,7 +115,7 @@ class Redrive:
     async def _read(
         self, at: PartitionId, request: pb.ResolveDeadLettersRequest
     ) -> tuple[int, list[Message | None]]:
-        """The log's start, and the first letters as messages; None for those that it has no more."""
+        """Return the log's start and messages for the first letters, with None for deleted ones."""
         end = await self._topic_access.end(at)
         for letter in request.letters:
             check_range("offset", letter.offset, 0, end - 1)
@@ -163,7 +164,10 @@ class Redrive:
 def as_delivered(
     queue: Dispatcher, topic: str, message: Message, record: Record
 ) -> tuple[str, int, int, Record]:
-    """Topic, partition, offset and record; of a redriven message as they were at first."""
+    """Return the topic, partition, offset and record that a worker sees.
+
+    For a redriven message, these are the values of the original record.
+    """
     resolved = queue.resolved.get(message[:2])
     is_resolved = resolved is not None and offset_ranges.has(resolved.bounds, message.offset)
     if not is_resolved or (origin := _origin(record, queue.head.name)) is None:

@@ -1,9 +1,11 @@
-"""QueueService: takes a call on any node, and has it answered by the queue's coordinator.
+"""Implements QueueService. Any node accepts a call and forwards it to the queue's coordinator.
 
-Only the node that took a call knows its user, and only the coordinator knows the queue's topics. So the
-first says which topics the user may read, and the second acts only if the queue has no others.
-In the same way, a queue is created or changed only after the first node has checked all permissions
-that its definition then needs, including those for parts that the request leaves as they are.
+Only the accepting node checks the user's permissions, and only the coordinator knows the queue's
+topics. The accepting node therefore lists the topics that the user may read, and the coordinator
+acts only if the queue has no others.
+
+In the same way, a queue is created or changed only after the accepting node has checked all
+permissions that the resulting definition needs, including those for unchanged parts.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 SERVICE: Final = "streamlog.v1.QueueService"
 REMEMBERED_MAX: Final = 10_000
-"""Queues whose topics a node remembers."""
+"""The most queues whose topics a node caches."""
 
 
 class _Method(NamedTuple):
@@ -85,7 +87,7 @@ _METHODS: Final = {
 
 
 class QueueService(Forwarding[QueueCoordinator]):
-    """Of one node."""
+    """Forwards calls to each queue's coordinator, and answers those forwarded to this node."""
 
     def __init__(
         self, node_id: int, view: ClusterView, calls: LeaderCalls, coordinators: QueueCoordinators
@@ -106,7 +108,10 @@ class QueueService(Forwarding[QueueCoordinator]):
     # At the node that took the call.
 
     async def forward(self, name: str, call: Call, data: bytes) -> bytes:
-        """The caller has the method's right on the queue; its permit is asked for the topics."""
+        """Forward a call, and check the topic permissions that the coordinator asks for.
+
+        The caller's permission on the queue itself must already have been checked.
+        """
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
         to = await self._partition_of(queue)
@@ -125,7 +130,7 @@ class QueueService(Forwarding[QueueCoordinator]):
                     call.permit.check(right, [needed.topic])
                 continue
             topics = list(answer.topics or topics)
-            for each in topics:  # Also after the answer: a long poll may outlast a right.
+            for each in topics:  # A permission may have been revoked during a long poll.
                 call.permit.require(each)
             if not answer.topics:
                 if name == "DescribeQueue" and not may_change(self._view, call, queue):
@@ -138,7 +143,7 @@ class QueueService(Forwarding[QueueCoordinator]):
     async def _list(self, call: Call, data: bytes) -> bytes:
         request = parse(pb.ListQueuesRequest, data)
         if self._view.state is not None and self._coordinators.topic.known is None:
-            return b""  # There is none yet, and looking must not make their topic.
+            return b""  # No queue exists yet, and listing must not create `__queues`.
         topic = await self._internal_topic()
         found: list[pb.QueueDescription] = []
         for number in range(len(topic.partitions)):

@@ -1,10 +1,14 @@
-"""The topics as the coordinators on a node read and write them, wherever they are led.
+"""Lets the coordinators on a node read and write partitions, whichever node leads them.
 
-Decoded batches are kept for a while, so a record is read once between its arrival and its delivery, also
-for several queues.
+Decoded batches are cached, so a record is normally read only once between its arrival and its
+delivery, even if several queues deliver it.
 
-A forced recovery gives offsets anew. Invariant: the cache has only batches of the newest recovery epoch
-that is known here, and `on_recovery` is called before anything of a newer one is handed out.
+Every write is a *fenced append*. The caller commits a producer id and a new epoch to its own log
+before it sends the batch, so the partition can recognize a repeated batch. The protobuf message
+that describes a fenced append is named `Outbox`.
+
+Invariant: a forced recovery reuses offsets, so the cache holds only batches of the newest known
+recovery epoch. The `on_recovery` callbacks run before any data of a newer epoch is returned.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ from streamlog.v1.record_pb2 import Record
 CACHE_BYTES: Final = 64 << 20
 READ_BYTES: Final = 128 << 10
 DECODED_BYTES: Final = 1 << 20
-"""Of one read; a first batch may be larger."""
+"""The most bytes that one read decodes. Its first batch may exceed this."""
 BATCH_OVERHEAD_BYTES: Final = 1_500
 RECORD_OVERHEAD_BYTES: Final = 100
 FENCED_PRODUCERS_MAX: Final = 10_000
@@ -52,13 +56,13 @@ _STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
 class Batch(NamedTuple):
-    """A control batch has no records."""
+    """A decoded batch. A control batch has no records."""
 
     header: format_.BatchHeader
     records: Sequence[Record]
 
     def timestamp_ms(self, record: Record) -> int:
-        """Of one of its records."""
+        """Return the timestamp of one of this batch's records."""
         if self.header.append_time:
             return self.header.max_timestamp_ms
         told_ms = self.header.first_timestamp_ms + record.timestamp_delta_ms
@@ -66,41 +70,44 @@ class Batch(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        """In memory, roughly."""
+        """The approximate size in memory."""
         overhead = BATCH_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES * len(self.records)
         return self.header.uncompressed_bytes + overhead
 
 
 class TopicAccess:
-    """Of one node. Calls are tried once, and raise as `LeaderCalls.call`."""
+    """Reads, caches and appends records for the queues and schedules of a node.
+
+    Its methods do not retry, and they raise the same errors as `LeaderCalls.call`.
+    """
 
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
         self._data, self._cluster = data, cluster
         self._calls = calls = data.leader_calls
         self.view = cluster.view
         self._cache: OrderedDict[tuple[int, int, int], Batch] = OrderedDict()
-        """By topic id, partition and base offset; oldest first."""
+        """The batches, oldest first, keyed by topic id, partition and base offset."""
         self._places: SortedList[tuple[int, int, int]] = SortedList()
         self._cached_bytes = 0
         self._decompressor = new_decompressor()
         self.recoveries: dict[PartitionId, Sequence[int]] = {}
-        """Of those that had any; see ReadResponse."""
+        """The offsets at which forced recoveries cut each partition, as in ReadResponse."""
         self.on_recovery: dict[Callable[[PartitionId], None], None] = {}
         self._recoveries_heard = 0
         self._fenced_epochs: dict[int, int] = {}
-        """The last that was given, by producer id."""
+        """The last epoch that was issued for each producer id."""
         calls.register("Read", ReadRequest, self._serve_read)
         calls.register("Append", AppendRequest, self._serve_append)
 
     def is_deleted(self, topic_id: int) -> bool:
-        """Not merely unknown here yet."""
+        """Return whether the topic was deleted, as opposed to not yet known on this node."""
         state = self.view.state
         return bool(
             state and topic_id < state.next_topic_id and not self.view.topic_by_id(topic_id)
         )
 
     async def end(self, partition: PartitionId) -> int:
-        """At or above all that was acknowledged before the call."""
+        """Return an end offset that covers every record acknowledged before the call."""
         return (await self.bounds(partition)).end
 
     async def bounds(self, partition: PartitionId) -> ReadResponse:
@@ -108,12 +115,12 @@ class TopicAccess:
         return await self._read(partition, None)
 
     def evict(self, partition: PartitionId) -> None:
-        """All its batches from the cache."""
+        """Remove the partition's batches from the cache."""
         for place in list(self._places.irange((*partition, 0), (*partition, 1 << 64))):
             self._evict(place)
 
     def cached(self, partition: PartitionId, offset: int) -> Batch | None:
-        """The batch that has the offset."""
+        """Return the cached batch that contains the offset, if there is one."""
         index = self._places.bisect_right((*partition, offset))
         if not index or (place := self._places[index - 1])[:2] != partition:
             return None
@@ -121,11 +128,14 @@ class TopicAccess:
         return batch if offset < batch.header.end_offset else None
 
     async def load(self, partition: PartitionId, offset: int) -> tuple[int, int]:
-        """Wait until the log has the offset; returns its start and end. If the offset is between them,
-        it is `cached` until the caller awaits again."""
+        """Wait until the log reaches the offset, and return the log's start and end.
+
+        If the offset is within those bounds, `cached` returns its batch until the caller next
+        awaits.
+        """
         heard = self._recoveries_heard
         read = await self._read(partition, offset)
-        if heard != self._recoveries_heard:  # Any offset that the caller holds may be void.
+        if heard != self._recoveries_heard:  # The caller's offsets may now be invalid.
             raise unavailable("a partition was recovered by force")
         while self._cached_bytes > CACHE_BYTES:
             self._evict(next(iter(self._cache)))
@@ -140,7 +150,7 @@ class TopicAccess:
         return read.start, read.end
 
     async def records(self, messages: Sequence[Message]) -> list[Record | None]:
-        """None for those that their topics have no more."""
+        """Return the record of each message, or None where the topic no longer has it."""
         found: list[Record | None] = []
         held, base, records = (-1, -1), 0, _NO_RECORDS
         starts: dict[PartitionId, int] = {}
@@ -158,9 +168,11 @@ class TopicAccess:
         return found
 
     async def next_fenced_append(self, before: Outbox, to: PartitionId) -> Outbox:
-        """For a new batch; commit it before `append`, and only when the last batch is stored.
+        """Return the producer id and epoch for a new batch.
 
-        Only the process that got a producer id counts its epochs on: a forced recovery puts `before` back.
+        Commit the result before calling `append`, and only after the previous batch is stored. Only
+        the process that allocated a producer id increments its epoch, because a forced recovery can
+        revert `before` to an epoch that was already used.
         """
         producer_id, epoch = before.producer_id, before.epoch + 1
         if self._fenced_epochs.pop(producer_id, None) != before.epoch or epoch > SEQUENCE_MAX:
@@ -171,7 +183,7 @@ class TopicAccess:
         return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
 
     async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> None:
-        """Store the batch unless it is stored. `timestamp_delta_ms` of the records is their time."""
+        """Store the batch once. Each record's `timestamp_delta_ms` is its absolute time."""
         request = AppendRequest(
             producer_id=fenced_append.producer_id,
             epoch=fenced_append.epoch,

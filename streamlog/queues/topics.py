@@ -1,4 +1,4 @@
-"""What is asked of whole topics when a queue is made, altered or counted."""
+"""Checks that topics exist and finds their bounds, for calls that concern a whole queue."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 
 NEW_TOPIC_S: Final = 0.5
-"""For the news of a topic that was just made at another node."""
+"""How long to wait for the metadata of a topic that was just created at another node."""
 
 
 async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
-    """Raises UNKNOWN_TOPIC."""
+    """Raise UNKNOWN_TOPIC unless each topic exists or appears within NEW_TOPIC_S."""
     for name in names:
         with suppress(TimeoutError):
             async with asyncio.timeout(NEW_TOPIC_S):

@@ -1,1 +1,8 @@
-"""What a queue stores and decides; pure."""
+"""The state and the decisions of a queue, without I/O.
+
+- `definition` validates names, bindings and settings.
+- `state` is the replicated state and its state machine.
+- `dispatcher` decides what happens to each message.
+- `open_messages` indexes the unfinished messages for the dispatcher.
+- `throttle` applies the pause, the rate limit and the circuit breaker.
+"""

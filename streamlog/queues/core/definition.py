@@ -1,4 +1,4 @@
-"""Which names and definitions a queue may have."""
+"""Validates the names and definitions of queues."""
 
 from __future__ import annotations
 
@@ -26,26 +26,26 @@ _NAME: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
 
 
 def check_queue_name(name: str) -> None:
-    """Raises INVALID_REQUEST."""
+    """Raise INVALID_REQUEST unless the name is valid."""
     if not _NAME.fullmatch(name):
         why = f"queue name {name[:255]!a} is not allowed: 1 to 200 characters of [a-zA-Z0-9._-]"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
 def check_range(name: str, value: int, least: int, most: int) -> None:
-    """Raises INVALID_REQUEST."""
+    """Raise INVALID_REQUEST unless `least <= value <= most`."""
     if not least <= value <= most:
         why = f"{name} is {value}, allowed are {least} to {most}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
 def bound_topics(definition: QueueDefinition) -> list[str]:
-    """Each once."""
+    """Return the topics that the queue reads, without duplicates."""
     return list(dict.fromkeys(each.topic for each in definition.bindings))
 
 
 def named_topics(definition: QueueDefinition) -> list[str]:
-    """The dead-letter topic, too."""
+    """Return the topics that the queue reads, and its dead-letter topic."""
     dead_letters = definition.settings.get(DEAD_LETTER_TOPIC)
     return bound_topics(definition) + ([dead_letters] if dead_letters else [])
 
@@ -73,7 +73,7 @@ def changes_owner(before: QueueDefinition, after: QueueDefinition) -> bool:
 
 
 def checked(definition: QueueDefinition) -> QueueDefinition:
-    """With its settings in their stored form. Raises StreamlogError."""
+    """Validate a definition and return it with normalized settings. Raises StreamlogError."""
     check_range("the definition's size in bytes", definition.ByteSize(), 0, DEFINITION_BYTES_MAX)
     check_range("the number of bindings", len(definition.bindings), 1, BINDINGS_MAX)
     config = QueueConfig.from_overrides(definition.settings)
@@ -93,7 +93,7 @@ def checked(definition: QueueDefinition) -> QueueDefinition:
 
 
 def altered(before: QueueDefinition, request: AlterQueueRequest) -> QueueDefinition:
-    """Raises StreamlogError."""
+    """Apply the request to a copy of the definition and validate it. Raises StreamlogError."""
     after = deepcopy(before)
     for key in request.reset_settings:
         if key not in QUEUE_SETTINGS:

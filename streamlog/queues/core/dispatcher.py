@@ -1,18 +1,18 @@
-"""Decides what becomes of a queue's messages, ahead of its log.
+"""Decides what happens to a queue's messages, before those decisions are committed.
 
 | from | to | when |
 |---|---|---|
-| READY | LEASED | a worker receives it |
-| READY | closed, or DEAD | it expires |
-| READY, LEASED, DELAYED | closed | the holder of its newest lease acknowledges it |
-| LEASED | DELAYED | nack, release, or the lease ends |
-| LEASED | DEAD | reject, or its last delivery fails |
-| DELAYED | READY | the delay ends |
-| DEAD | SENDING, closed | it is stored as a dead letter |
-| DEAD | READY | the queue has no dead-letter topic any more |
+| READY | LEASED | A worker receives the message. |
+| READY | closed, or DEAD | The message expires. |
+| READY, LEASED, DELAYED | closed | The holder of the newest lease acknowledges it. |
+| LEASED | DELAYED | The worker nacks or releases it, or the lease expires. |
+| LEASED | DEAD | The worker rejects it, or its last delivery fails. |
+| DELAYED | READY | The delay ends. |
+| DEAD | SENDING, closed | The message is stored as a dead letter. |
+| DEAD | READY | The queue no longer has a dead-letter topic. |
 
-Invariant: leases and delays run on the monotonic clock. A new dispatcher grants each its whole length
-again, but no more than CLOCK_MARGIN_MS beyond what is left of it by the wall clock.
+Invariant: leases and delays run on the monotonic clock. A new dispatcher restarts each one at its
+full length, but grants at most CLOCK_MARGIN_MS more than remains by the wall clock.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ ERROR_BYTES_MAX: Final = 256
 
 
 class Now(NamedTuple):
-    """One moment on both clocks."""
+    """The same moment on the monotonic clock and on the wall clock."""
 
     monotonic_ms: float
     wall_ms: int
@@ -62,7 +62,10 @@ Lease = tuple[int, Message, Delivery]
 
 
 class Dispatcher:
-    """Of one queue; it is thrown away when one of its changes is not committed."""
+    """Holds the in-memory state of one queue and makes all decisions about its messages.
+
+    It runs ahead of the log, so it must be discarded if one of its changes fails to commit.
+    """
 
     def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
         self.head, self.definition = deepcopy(stored.head), stored.definition
@@ -73,7 +76,7 @@ class Dispatcher:
         self.cursors, self.resolved = dict(stored.cursors), dict(stored.resolved)
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
         self.counted: Counter[str] = Counter()
-        """By the fields of the totals, since the last change."""
+        """The increments since the last change, keyed by the field names of QueueTotals."""
         self._random = random
         self._moved: dict[PartitionId, tuple[int, ...]] = {}
         self._newly_resolved: dict[PartitionId, Resolved] = {}
@@ -87,7 +90,7 @@ class Dispatcher:
                 self._watch_expiry(id_, now)
 
     def next_change(self) -> QueueChange:
-        """All that was decided since the last one."""
+        """Start a new revision and return all decisions since the previous one as a record."""
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
         opened, deliveries, closed = self.open.take_changes()
@@ -116,18 +119,18 @@ class Dispatcher:
 
     @property
     def has_read(self) -> bool:
-        """A cursor has moved since the last change."""
+        """Whether a cursor has moved since the last change."""
         return bool(self._moved)
 
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
-        """Leases and delays that run keep their ends."""
+        """Replace the definition and the owner. Running leases and delays keep their deadlines."""
         self.definition, self.owner, self._is_redefined = definition, owner, True
         self.config = QueueConfig.from_overrides(definition.settings)
         self.open.arrange(self.config)
         self.throttle = Throttle(self.config)
 
     def move(self, partition: PartitionId, offsets: tuple[int, ...]) -> None:
-        """Set a cursor; without offsets, remove it."""
+        """Set a partition's cursor, or remove it if `offsets` is empty."""
         self.cursors[partition] = self._moved[partition] = offsets
         if not offsets:
             del self.cursors[partition]
@@ -167,7 +170,7 @@ class Dispatcher:
         return 0
 
     def rewind(self, partition: PartitionId, end: int) -> int:
-        """What the log had from `end` on is lost; returns how many open messages were."""
+        """Forget the offsets from `end` on, which the log lost. Return how many messages close."""
         if partition in self.cursors:
             self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
         lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
@@ -176,19 +179,22 @@ class Dispatcher:
         return len(lost)
 
     def admit(self, message: Message, now: Now) -> None:
-        """A record that was read."""
+        """Give a newly read message its id and make it ready."""
         self.head.next_message_id = (id_ := self.head.next_message_id) + 1
         self.open.open(id_, message)
         self._watch_expiry(id_, now)
 
     def resolve(self, partition: PartitionId, resolved: Resolved) -> None:
-        """Replace what is resolved of a partition of dead letters."""
+        """Replace the resolved offsets of a partition of the dead-letter topic."""
         self.resolved[partition] = self._newly_resolved[partition] = resolved
         if not resolved.bounds:
             del self.resolved[partition]
 
     def drop(self, ids: Iterable[int]) -> int:
-        """Those that are open, unless they may be dead letters already; returns how many."""
+        """Close these messages and return how many were closed.
+
+        Messages in SENDING are skipped, because they may already be stored as dead letters.
+        """
         held = self.open
         dropped = [i for i in ids if i in held.messages and i not in held.by_phase[SENDING]]
         for id_ in dropped:
@@ -209,7 +215,7 @@ class Dispatcher:
         self.open.arrange(self.config)  # They go back before the later messages of their keys.
 
     def tick(self, now: Now) -> None:
-        """End the leases, delays and lives whose time is up."""
+        """Process the leases, delays and message expiries that are due."""
         ended: set[int] = set()
         for id_ in self.open.timed_out(now.monotonic_ms):
             delivery = self.open.delivery(id_)
@@ -226,7 +232,11 @@ class Dispatcher:
     def lease(
         self, count: int, lease_ms: int, now: Now, only: Only = None, *, several_per_key: bool
     ) -> list[Lease]:
-        """Call `tick` first, and `next_change` before the next: a revision leases a message once."""
+        """Lease up to `count` messages.
+
+        Call `tick` first, and call `next_change` before the next `tick`. A lease is identified by
+        its revision, so one revision must not lease the same message twice.
+        """
         leases: list[Lease] = []
         held, room, revision = self.open, RECEIVE_BYTES, self.head.revision + 1
         until_ms = now.wall_ms + lease_ms
@@ -249,7 +259,7 @@ class Dispatcher:
         return leases
 
     def settle(self, id_: int, lease: int, how: pb.Settlement, now: Now) -> pb.SettleResult:
-        """Take a worker's word on one lease."""
+        """Apply a worker's settlement of one lease, and return the result for that worker."""
         if id_ not in self.open.messages:
             return pb.SETTLE_RESULT_GONE
         delivery, disposition = self.open.delivery(id_), how.disposition
@@ -283,7 +293,7 @@ class Dispatcher:
         return 0 < config.max_deliveries <= delivery.attempts and bool(config.dead_letter_topic)
 
     def _failed(self, id_: int, delay_ms: int | None, error: str, now: Now) -> None:
-        """Without a delay it is not tried again."""
+        """Retry the message after the delay. It dies if there is no delay or no attempt is left."""
         if delay_ms is None or self.is_last(self.open.delivery(id_)):
             self._put(id_, DEAD, error)
         else:

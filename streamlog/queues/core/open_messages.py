@@ -1,7 +1,8 @@
-"""A queue's open messages at its coordinator: which is next, whose time is up, and what has changed.
+"""Indexes a queue's open messages by delivery order and deadline, and tracks their changes.
 
-Invariant: a message is offered when it is READY and, with order per key, is the first of its key and no
-other of them is leased. Dead ones hold up nobody.
+Invariant: a message is *offered* for delivery when it is READY. With ordering per key, it must also
+be the first message of its key, and no other message of that key may be leased. Dead messages do
+not block their key.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ from streamlog.queues.core.state import DEAD, LEASED, READY, Delivery, Message, 
 NEW: Final = Delivery()
 READ_AHEAD: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
-"""While a level offers so many messages or bytes, no more are read for it."""
+"""A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
 
 Only = frozenset[PartitionId] | None
-"""The partitions whose messages a receiver takes; None: all."""
+"""The partitions from which a receiver accepts messages, or None for all partitions."""
 
 
 class _Level:
@@ -34,14 +35,17 @@ class _Level:
 
 
 class OpenMessages:
-    """Changed by `open`, `put` and `close` only."""
+    """The messages that a queue has read and not finished with.
+
+    Only `open`, `put` and `close` may change them, because these keep the indexes current.
+    """
 
     def __init__(self, stored: QueueState, config: QueueConfig) -> None:
         self.messages = stored.messages.copy()
         self._deliveries = stored.deliveries.copy()
         self._deadlines: dict[int, float] = {}
         self._timers: list[tuple[float, int]] = []
-        """A heap; entries that differ from `_deadlines` are void."""
+        """A heap of (deadline, id). Entries that differ from `_deadlines` are stale."""
         self._opened: dict[int, Message] = {}
         self._changed: dict[int, Delivery] = {}
         self._closed: list[int] = []
@@ -51,17 +55,17 @@ class OpenMessages:
         self.arrange(config)
 
     def arrange(self, config: QueueConfig) -> None:
-        """By other settings."""
+        """Rebuild the indexes for these settings."""
         self._by_key = config.order == "key"
         self._levels = [_Level() for _ in range(config.priority_levels)]
         self._max_open = config.max_open
         self.limit_to(config.max_open)
         self._offered: dict[int, _Level] = {}
         self._offers: dict[PartitionId, int] = {}
-        """How many, of the partitions that have any."""
+        """The number of offered messages in each partition that has any."""
         self._lines: dict[int, deque[int]] = {}
         self._leased: Counter[int] = Counter()
-        """These two by key."""
+        """The number of leased messages per key hash. `_lines` has the same keys."""
         self.by_phase: list[dict[int, None]] = [{} for _ in range(5)]
         for id_ in self.messages:
             self._moved(id_, None, self.delivery(id_).phase)
@@ -72,17 +76,20 @@ class OpenMessages:
         self._share = max(1, self.limit // len(self._levels))
 
     def delivery(self, id_: int) -> Delivery:
-        """Of an open message."""
+        """Return the delivery state of an open message."""
         return self._deliveries.get(id_, NEW)
 
     def has_room(self, level: int, *, is_wanted: bool = False) -> bool:
-        """For one more. `is_wanted`: a receiver waits for it, so it is not read ahead."""
+        """Return whether the priority level may open another message.
+
+        `is_wanted` means that a receiver waits for it, so the read-ahead limit does not apply.
+        """
         at = self._levels[level]
         is_wanted |= len(at.offered) < READ_AHEAD and at.offered_bytes < READ_AHEAD_BYTES
         return is_wanted and at.open < self._share
 
     def is_full(self, message: Message) -> bool:
-        """Its level has its share of max.open."""
+        """Return whether the message's priority level has used up its share of max.open."""
         return self._level_of(message).open >= self._share
 
     def is_blocked(self) -> bool:
@@ -90,11 +97,11 @@ class OpenMessages:
         return any(each.open >= self._share and not each.offered for each in self._levels)
 
     def has_offers(self, only: Only = None) -> bool:
-        """Something can be delivered."""
+        """Return whether a message of these partitions can be delivered."""
         return bool(self._offers) if only is None else not only.isdisjoint(self._offers)
 
     def in_turn(self, only: Only, *, several_per_key: bool) -> Iterator[int]:
-        """What can be delivered; the caller leases each before it asks for the next."""
+        """Yield ids in delivery order. The caller must lease each before it takes the next."""
         for level in reversed(self._levels):
             if only is not None:
                 yield from (id_ for id_ in list(level.offered) if self._partition_of(id_) in only)
@@ -108,19 +115,19 @@ class OpenMessages:
                     yield each
 
     def open(self, id_: int, message: Message) -> None:
-        """As READY."""
+        """Add a message in the phase READY."""
         self.messages[id_] = self._opened[id_] = message
         self._moved(id_, None, READY)
 
     def put(self, id_: int, delivery: Delivery) -> None:
-        """Its timer ends."""
+        """Replace a message's delivery state and cancel its timer."""
         before = self.delivery(id_).phase
         self._deliveries[id_] = self._changed[id_] = delivery
         self._deadlines.pop(id_, None)
         self._moved(id_, before, delivery.phase)
 
     def close(self, id_: int) -> None:
-        """The queue is done with it."""
+        """Remove a message that the queue has finished with."""
         self._deadlines.pop(id_, None)
         self._moved(id_, self._deliveries.pop(id_, NEW).phase, None)
         del self.messages[id_]
@@ -128,42 +135,44 @@ class OpenMessages:
         self._closed.append(id_)
 
     def note_origin(self, id_: int, partition: PartitionId) -> None:
-        """A redriven message counts as one of the partition that it came from, once that is known."""
+        """Count a leased, redriven message as part of the partition that it first came from."""
         if id_ in self.by_phase[LEASED]:
             self._origins[id_] = partition
 
     @property
     def has_changes(self) -> bool:
-        """Beside those that reading again would bring back."""
+        """Whether there are changes to commit. Newly read messages can be read again, so they do
+        not count.
+        """
         return bool(self._changed or self._closed)
 
     def take_changes(self) -> tuple[dict[int, Message], dict[int, Delivery], list[int]]:
-        """What was opened, put and closed since the last call."""
+        """Return what was opened, put and closed since the last call."""
         changes = self._opened, self._changed, self._closed
         self._opened, self._changed, self._closed = {}, {}, []
         return changes
 
     def set_timer(self, id_: int, deadline_ms: float) -> None:
-        """A message has one."""
+        """Set the message's deadline, replacing any earlier one."""
         self._deadlines[id_] = deadline_ms
         heapq.heappush(self._timers, (deadline_ms, id_))
         if len(self._timers) > 2 * len(self._deadlines) + READ_AHEAD:
             self._timers = sorted((at_ms, each) for each, at_ms in self._deadlines.items())
 
     def next_timer_ms(self) -> float:
-        """Infinite when there is none."""
+        """Return the earliest deadline, or infinity if there is none."""
         while self._timers and self._deadlines.get(self._timers[0][1]) != self._timers[0][0]:
             heapq.heappop(self._timers)
         return self._timers[0][0] if self._timers else inf
 
     def timed_out(self, now_ms: float) -> Iterator[int]:
-        """Earliest first."""
+        """Yield the ids whose deadlines have passed, earliest first, and clear their timers."""
         while self.next_timer_ms() <= now_ms:
             del self._deadlines[id_ := self._timers[0][1]]
             yield id_
 
     def _moved(self, id_: int, before: int | None, after: int | None) -> None:
-        """From one phase to another; None: it is not open."""
+        """Update the indexes after a change of phase. None means that the message is not open."""
         message = self.messages[id_]
         if before is None:
             self._level_of(message).open += 1

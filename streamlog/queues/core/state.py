@@ -1,8 +1,10 @@
-"""What is replicated of queues, and the state machine that keeps it. It decides nothing but whether a
-change follows the one before.
+"""The replicated state of queues, and the state machine that maintains it.
 
-Invariant: a record below its cursor is an open message, or the queue is done with it.
-Invariant: a state and the protobuf messages in it are never changed.
+The state machine only admits new queues and checks that each change follows the previous revision.
+The dispatcher makes all other decisions.
+
+Invariant: each record below its cursor is either an open message or finished.
+Invariant: a state, including the protobuf messages in it, is immutable.
 """
 
 from __future__ import annotations
@@ -29,27 +31,27 @@ LEASED: Final = 1
 DELAYED: Final = 2
 DEAD: Final = 3
 SENDING: Final = 4
-"""Dead, and in the batch that the outbox names."""
+"""The phase of a dead message that is part of the queue's current fenced append."""
 
 
 def key_of(partition: PartitionId) -> str:
-    """In `QueueHead.recovery_epochs`."""
+    """Return the partition's key in the maps of QueueHead."""
     return f"{partition[0]}/{partition[1]}"
 
 
 class Message(NamedTuple):
-    """What must be known of a record without reading it again."""
+    """The facts about a record that the queue needs without reading it again."""
 
     topic_id: int
     partition: int
     offset: int
     size_bytes: int
     key_hash: int
-    """0: it has no key."""
+    """The hash of the key, or 0 if the record has no key."""
     priority: int
     timestamp_ms: int
     expires_at_ms: int
-    """0: never."""
+    """The expiry time, or 0 if the message never expires."""
 
 
 def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Message]:
@@ -58,7 +60,7 @@ def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Messag
 
 
 class Delivery(NamedTuple):
-    """How an open message stands."""
+    """The delivery state of an open message."""
 
     phase: int = READY
     attempts: int = 0
@@ -85,7 +87,7 @@ Cursors = Mapping[PartitionId, tuple[int, ...]]
 
 @dataclass(frozen=True)
 class QueueState:
-    """Messages are by their ids, which rise in the order of reading."""
+    """The committed state of one queue. Message ids increase in the order of reading."""
 
     head: QueueHead
     definition: QueueDefinition
@@ -98,7 +100,7 @@ class QueueState:
 
     @cached_property
     def snapshot(self) -> bytes:
-        """Kept, so that a snapshot costs nothing for idle queues."""
+        """The serialized state. It is cached, so idle queues add no work to a snapshot."""
         deliveries = dict(sorted(self.deliveries.items()))
         change = change_of(self.head, self.cursors, self.messages, deliveries)
         add_definition(change, self.definition, self.owner)
@@ -110,7 +112,10 @@ State = Mapping[str, QueueState]
 
 
 class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
-    """A command is the record that it asks for; the response says whether it was taken."""
+    """The state machine of one partition of `__queues`.
+
+    A command is the record to append, and the response says whether it was accepted.
+    """
 
     def initial(self) -> State:
         return {}
@@ -157,7 +162,7 @@ def change_of(
     opened: Mapping[int, Message],
     deliveries: Mapping[int, Delivery],
 ) -> QueueChange:
-    """As it is stored."""
+    """Build the stored form of a change."""
     return QueueChange(
         head=head,
         cursors=[
@@ -177,7 +182,7 @@ def add_definition(change: QueueChange, definition: QueueDefinition, owner: Owne
 
 
 def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, Resolved]) -> None:
-    """As it is stored."""
+    """Store the resolved offsets of dead letters in the change."""
     for (topic_id, number), each in sorted(resolved.items()):
         change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
 

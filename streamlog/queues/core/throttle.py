@@ -1,5 +1,7 @@
-"""When a queue may deliver: its pause, its rate limit and its circuit breaker. A new coordinator begins
-the last two afresh."""
+"""Applies a queue's pause, rate limit and circuit breaker.
+
+The state of the rate limit and the breaker is not stored, so a new coordinator resets it.
+"""
 
 from __future__ import annotations
 
@@ -12,29 +14,29 @@ from streamlog.model.settings.topic import UNLIMITED
 
 BREAKER_MESSAGES: Final = 100
 BURST_MS: Final = 100
-"""Of the rate, so much may be saved up."""
+"""The longest idle time that the rate limit credits towards a burst."""
 
 
 class Throttle:
-    """Times are of the monotonic clock."""
+    """Decides when a queue may deliver its next message. All times are monotonic."""
 
     def __init__(self, config: QueueConfig) -> None:
         self._config = config
         rate = config.deliveries_per_second
         self._interval_ms = 0.0 if rate == UNLIMITED else 1_000 / rate
         self._has_failed: OrderedDict[int, bool] = OrderedDict()
-        """By message, so that one that fails again and again trips nothing."""
+        """The last outcome per message. A message that fails repeatedly counts only once."""
         self._failures = 0
         self.tripped_until_ms = -inf
         self.next_ms = inf if config.paused else -inf
-        """From when on the next message may be delivered."""
+        """The earliest time at which the next message may be delivered."""
 
     def delivered(self, now_ms: float) -> None:
-        """One message."""
+        """Charge one delivery to the rate limit."""
         self.next_ms = max(self.next_ms, now_ms - BURST_MS) + self._interval_ms
 
     def ended(self, id_: int, now_ms: float, *, failed: bool) -> None:
-        """A delivery."""
+        """Record the outcome of a delivery, and trip the breaker if too many have failed."""
         if self._config.breaker_percent == UNLIMITED or now_ms < self.tripped_until_ms:
             return
         self._failures += failed - self._has_failed.pop(id_, False)
@@ -47,7 +49,7 @@ class Throttle:
             self.next_ms = max(self.next_ms, self.tripped_until_ms)
 
     def why_paused(self, now_ms: float) -> str:
-        """Empty: it is not."""
+        """Return why the queue is paused, or "" if it is not."""
         if self._config.paused:
             return "by its setting paused"
         if now_ms >= self.tripped_until_ms:

@@ -1,11 +1,15 @@
-"""Scheduled messages: records that wait in `__schedules` until they are due (ADR 38).
+"""Implements scheduled messages, which wait in `__schedules` until they are due (ADR 38).
 
-    any node: service ─▶ the topic's coordinator ─▶ decisions ─▶ state
-                                  └─ sender ─▶ the topic
-
-A message is pending, then in a round, then sent; or it is cancelled before its round. A round is committed
-with a producer epoch of its own before it is sent, so whoever finds one may send it again.
+A message is first pending, then part of a round, and then sent. It can be cancelled until it enters
+a round. A round is a fenced append: it is committed with its own producer epoch before it is sent,
+so a later coordinator can safely send it again.
 
 A message belongs to the user who scheduled it. It enters a round only while that owner may write to
 the topic. Until then it is held: it stays pending, and the messages of other owners pass it.
+
+- `service` accepts calls on any node and forwards them to the topic's coordinator.
+- `coordinator` runs one `sender` per topic, which appends the due messages.
+- `decisions` turns calls and the passing of time into changes, and `state` applies them.
+- `holds` finds the messages whose owners lack permission.
+- `sorted_items` is the immutable collection that the state uses.
 """

@@ -1,4 +1,4 @@
-"""The coordinators of `__schedules` on a node; one that leads has a sender for each of its topics."""
+"""The coordinators of `__schedules`. Each leader runs one sender per topic that has a schedule."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from streamlog.queues.v1.schedules_pb2 import ScheduleChange
 
 
 class Senders:
-    """Of a partition, for one term."""
+    """Runs the senders of one partition for one term."""
 
     def __init__(self, state: Callable[[], State], make: Callable[[int], Sender]) -> None:
         self._state, self._make = state, make
@@ -41,7 +41,7 @@ class Senders:
         pass
 
     def wake(self, topic_id: int) -> None:
-        """Its schedule has changed."""
+        """Notify the topic's sender that its schedule changed, or start a sender."""
         sender = self.running.get(topic_id)
         (sender.changed if sender else self._missing).set()
 
@@ -68,7 +68,7 @@ class Senders:
 
 
 class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
-    """Of one partition."""
+    """Manages the scheduled messages that are stored in one partition of `__schedules`."""
 
     _clock: ClusterClock
 
@@ -85,7 +85,11 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
         self._topic_access, self._caught_up = topic_access, caught_up
 
     def now_ms(self) -> int:
-        """Raises LEADER_NOT_AVAILABLE while the time is a guess: that may be years ahead."""
+        """Return the cluster's time.
+
+        Raises LEADER_NOT_AVAILABLE until most nodes have confirmed it, because an unconfirmed clock
+        may be years ahead.
+        """
         if not self._clock.was_confirmed:
             raise unavailable("the clocks of most nodes have not agreed on the time yet")
         return self._clock.wall_ms()
@@ -116,7 +120,11 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
 
 
 class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
-    """Of a node; as many, with as many replicas, as those of consumer groups."""
+    """Manages the schedule coordinators of a node.
+
+    `__schedules` takes its partition count and replication factor from the settings for consumer
+    groups.
+    """
 
     def __init__(
         self,
@@ -145,7 +153,7 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
                 coordinator.leading().wake_all()
 
     async def start(self) -> None:
-        """No task runs before the topic exists."""
+        """Follow the replicas of `__schedules`. No task runs until that topic exists."""
 
         def follow() -> None:
             self._replicas_changed.set()

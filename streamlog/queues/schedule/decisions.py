@@ -1,4 +1,4 @@
-"""What a call or the passing of time changes in a schedule. Each decision may be asked for twice."""
+"""Decides how a call or the passing of time changes a schedule. Each decision is safe to repeat."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ PENDING_BYTES_MAX: Final = 32 << 20
 ENDED_MAX: Final = 200_000
 """These three limits apply to each coordinator, and are divided among its users."""
 REMEMBERED_MS: Final = 300_000
-"""The id of a message that was sent or cancelled."""
+"""How long the id of a sent or cancelled message is remembered."""
 STEP_ENTRIES: Final = 250
-"""Sent or forgotten by one change."""
+"""The most messages that one change sends or forgets."""
 ROUND_BYTES: Final = 512 << 10
 
 Decided = Decision[ScheduleChange]
 
 
 def add(topic_id: int, entry: ScheduleEntry, state: State) -> Decided:
-    """Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL, OVERLOADED."""
+    """Add a message once. Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED."""
     known = state.get(topic_id, EMPTY).by_id.get(entry.id)
     if known is None:
         _check_room(state, entry.owner.user, entry.ByteSize())
@@ -91,7 +91,7 @@ def _full(count: int, used_bytes: int, share: str) -> StreamlogError:
 
 
 def cancel(topic_id: int, id_: str, now_ms: int, state: State) -> Decided:
-    """If it is pending."""
+    """Cancel the message if it is pending."""
     if (found := state.get(topic_id, EMPTY).state_of(id_)) != PENDING:
         return Decision((), pb.CancelScheduledResponse(state=found))
     change = ScheduleChange(topic_id=topic_id, cancelled=id_, time_ms=now_ms)
@@ -99,7 +99,7 @@ def cancel(topic_id: int, id_: str, now_ms: int, state: State) -> Decided:
 
 
 def move(topic_id: int, id_: str, due_ms: int, state: State) -> Decided:
-    """If it is pending."""
+    """Change the message's due time if it is pending."""
     found = state.get(topic_id, EMPTY).state_of(id_)
     change = ScheduleChange(topic_id=topic_id, moved=id_, time_ms=due_ms)
     return Decision((change,) if found == PENDING else (), pb.RescheduleResponse(state=found))
@@ -130,24 +130,24 @@ def withdraw(topic_id: int, round_: ScheduleRound, ids: Collection[str], state: 
 
 
 def end_round(topic_id: int, sent: ScheduleRound, now_ms: int, state: State) -> Decided:
-    """All of it is in the topic."""
+    """Mark the round as sent, once all of its messages are stored in the topic."""
     change = ScheduleChange(topic_id=topic_id, sent=True, time_ms=now_ms)
     return Decision((change,) if state.get(topic_id, EMPTY).round == sent else (), None)
 
 
 def forget(topic_id: int, now_ms: int, state: State) -> Decided:
-    """The first ids that were remembered long enough."""
+    """Forget the oldest ids that have been remembered for REMEMBERED_MS."""
     old = list(_before(state.get(topic_id, EMPTY).ended, now_ms - REMEMBERED_MS))
     return Decision((ScheduleChange(topic_id=topic_id, forgotten=len(old)),) if old else (), None)
 
 
 def drop(topic_id: int, _: State) -> Decided:
-    """The topic is deleted."""
+    """Drop the schedule of a deleted topic."""
     return Decision((ScheduleChange(topic_id=topic_id, dropped=True),), None)
 
 
 def fitting(entries: Iterable[Entry], room_bytes: int) -> Iterator[Entry]:
-    """The first, and as many more as fit."""
+    """Yield the first entry, and as many more as fit into `room_bytes`."""
     for number, entry in enumerate(entries):
         if (room_bytes := room_bytes - len(entry.stored)) < 0 and number:
             return
@@ -155,5 +155,8 @@ def fitting(entries: Iterable[Entry], room_bytes: int) -> Iterator[Entry]:
 
 
 def _before(entries: Iterable[Entry], time_ms: int) -> Iterator[Entry]:
-    """Exclusive: a delay began somewhere within its first millisecond."""
+    """Return the first entries whose time is before `time_ms`.
+
+    The bound is exclusive, because a delay may have begun late in its first millisecond.
+    """
     return takewhile(lambda each: each.time_ms < time_ms, islice(entries, STEP_ENTRIES))

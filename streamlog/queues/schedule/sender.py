@@ -24,17 +24,19 @@ from streamlog.v1.record_pb2 import Record
 
 RETRY_S: Final = 0.1
 SLEEP_MS_MAX: Final = 5_000
-"""So soon it notices that the clock was set, or the topic deleted."""
+"""The longest sleep, so that the sender notices a changed clock or a deleted topic."""
 FORGET_LATE_MS: Final = 1_000
-"""So that one change forgets many."""
+"""An extra delay before ids are forgotten, so that one change forgets many."""
 LEAP_MS: Final = 1_000
-"""The wall clock has gained more than this on the monotonic one."""
+"""The wall clock has jumped if it gains more than this on the monotonic clock."""
 LEAP_HOLD_SHARE: Final = 0.2
-"""Of REMEMBERED_MS: twice as long as clients repeat a call by default."""
+"""The fraction of REMEMBERED_MS for which no id is forgotten after a jump. That is twice as long as
+clients retry by default.
+"""
 
 
 class Sender:
-    """For one term of its coordinator."""
+    """Appends the due messages of one topic during one term of its coordinator."""
 
     def __init__(
         self,
@@ -54,7 +56,7 @@ class Sender:
         )
         self._fenced_append, self._fenced_append_is_used = Outbox(), True
         self._stored: dict[int, None] = {}
-        """Partitions that have their batch of the round."""
+        """The partitions that have stored their batch of the round."""
         self._tried: dict[int, None] = {}
         """Partitions to which this sender may have written a batch of the round."""
         self._withdrawn: dict[str, None] = {}
@@ -67,7 +69,7 @@ class Sender:
         self.problem = ""
 
     async def run(self, state: Callable[[], State]) -> None:
-        """Until the schedule is empty."""
+        """Send messages and forget old ids until the schedule is empty."""
         while schedule := state().get(self._topic_id):
             self.changed.clear()
             try:
@@ -130,8 +132,11 @@ class Sender:
         return due
 
     def _held_ms(self, now_ms: int) -> float:
-        """How much longer no id is forgotten. After a leap of the time, which a new sender can not rule
-        out, ids look old whose calls are still being repeated."""
+        """Return how much longer all ids must be kept.
+
+        After the clock jumps, ids look old although their calls may still be retried. A new sender
+        cannot rule out such a jump.
+        """
         monotonic_ms = asyncio.get_running_loop().time() * 1_000
         before_ms, self._wall_ahead_ms = self._wall_ahead_ms, now_ms - monotonic_ms
         if self._wall_ahead_ms > before_ms + LEAP_MS:

@@ -1,4 +1,4 @@
-"""ScheduleService: takes a call on any node, and has it checked and answered by the topic's coordinator."""
+"""Implements ScheduleService, whose calls the topic's coordinator validates and answers."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ PAGE_BYTES: Final = 1 << 20
 
 
 class ScheduleService(Forwarding[ScheduleCoordinator]):
-    """Of one node."""
+    """Forwards calls to the topic's coordinator, and answers those forwarded to this node."""
 
     def __init__(
         self, view: ClusterView, calls: LeaderCalls, coordinators: ScheduleCoordinators
@@ -51,7 +51,7 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
             calls.register_with_owner(name, method.request, partial(self._answer, method))
 
     def service(self, handlers: Handlers) -> Service:
-        """For the listeners."""
+        """Return ScheduleService for the listeners."""
         unary = {name: handlers.of_bytes(partial(self._forward, name)) for name in _METHODS}
         return Service(SERVICE, unary, {})
 
@@ -159,7 +159,7 @@ def _due_ms(due: pb.DueTime, now_ms: int) -> int:
     if due.WhichOneof("time") is None:
         raise _invalid("due is empty; give delay_ms or at_ms")
     due_ms = due.at_ms if due.HasField("at_ms") else now_ms + due.delay_ms
-    if abs(due_ms - now_ms) > DELAY_MS_MAX:  # In the past, too: those were seconds.
+    if abs(due_ms - now_ms) > DELAY_MS_MAX:  # A time far in the past was given in seconds.
         raise _invalid(
             f"the due time is {due_ms} in Unix milliseconds, and it is {now_ms} now;"
             f" they may be {DELAY_DAYS_MAX:,} days apart"

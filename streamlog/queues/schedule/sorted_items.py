@@ -12,14 +12,14 @@ from itertools import chain
 from typing import Any, Final, Generic, TypeVar
 
 CHUNK_ITEMS: Final = 256
-"""Invariant: each chunk but the last has at least so many, and each fewer than twice as many."""
+"""Every chunk but the last has at least this many items. All have fewer than twice as many."""
 
 Item = TypeVar("Item")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SortedItems(Generic[Item]):
-    """No two have the same key."""
+    """An immutable collection of items that are sorted by a unique key."""
 
     _key: Callable[[Item], Any]
     _chunks: list[list[Item]]
@@ -27,7 +27,7 @@ class SortedItems(Generic[Item]):
 
     @classmethod
     def of(cls, key: Callable[[Item], Any], items: Iterable[Item]) -> SortedItems[Item]:
-        """In any order."""
+        """Build a collection from items in any order."""
         ordered = sorted(items, key=key)
         return cls(key, _chunked(ordered), len(ordered))
 
@@ -38,21 +38,20 @@ class SortedItems(Generic[Item]):
         return chain.from_iterable(self._chunks)
 
     def starting_at(self, key: object) -> Iterator[Item]:
-        """Those with this key or a greater one."""
+        """Iterate over the items with this key or a greater one."""
         number, start, _ = self._find(key)
         return chain(self._chunks[number][start:], *self._chunks[number + 1 :])
 
     def get(self, key: object) -> Item | None:
-        """The one with this key."""
         number, start, end = self._find(key)
         return self._chunks[number][start] if start < end else None
 
     def with_item(self, item: Item) -> SortedItems[Item]:
-        """It replaces the one with its key."""
+        """Return a copy with the item, which replaces any item with the same key."""
         return self._replaced(self._key(item), [item])
 
     def without(self, item: Item) -> SortedItems[Item]:
-        """Without the one with its key."""
+        """Return a copy without the item that has this item's key."""
         return self._replaced(self._key(item), [])
 
     def _find(self, key: Any) -> tuple[int, int, int]:

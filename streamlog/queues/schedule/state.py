@@ -1,4 +1,4 @@
-"""What is replicated of scheduled messages, and how changes are replayed. A state is never changed."""
+"""The immutable, replicated state of scheduled messages, and its state machine."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ class Entry(NamedTuple):
 
     @classmethod
     def of(cls, stored: bytes) -> Entry:
-        """Of a serialized one."""
+        """Build an entry from a serialized ScheduleEntry."""
         parsed = ScheduleEntry.FromString(stored)
         owner, user = parsed.owner.SerializeToString(deterministic=True), intern(parsed.owner.user)
         return cls(parsed.time_ms, parsed.sequence, parsed.id, parsed.state, stored, owner, user)
 
     def parsed(self) -> ScheduleEntry:
-        """A copy for the caller."""
+        """Return a parsed copy that the caller may change."""
         return ScheduleEntry.FromString(self.stored)
 
 
@@ -71,23 +71,23 @@ class Schedule(NamedTuple):
 
     by_id: SortedItems[Entry]
     pending: SortedItems[Entry]
-    """By time and sequence, as is `ended`. Those of the round are among them."""
+    """The unsent messages, including the round's. This and `ended` are sorted by BY_TIME."""
     ended: SortedItems[Entry]
     pending_bytes: int
     round: ScheduleRound | None
     by_owner: Mapping[bytes, SortedItems[Entry]]
     """`pending`, divided by `Entry.owner`, so that a round never has to scan held messages."""
     holdings: Mapping[str, Holding]
-    """By the name of the user."""
+    """The usage of the limits, by user name."""
 
     def entry(self, id_: str) -> Entry:
-        """One that is known."""
+        """Return the entry with this id, which must exist."""
         entry = self.by_id.get(id_)
         assert entry is not None
         return entry
 
     def state_of(self, id_: str) -> pb.ScheduleState:
-        """As clients are told."""
+        """Return the state that clients see, which is SENDING for a message in the round."""
         if self.round is not None and id_ in self.round.ids:
             return pb.SCHEDULE_STATE_SENDING
         entry = self.by_id.get(id_)
@@ -135,13 +135,13 @@ def _restored(stored: StoredSchedule) -> Schedule:
 
 EMPTY: Final = _restored(StoredSchedule())
 State = Mapping[int, Schedule]
-"""By topic id; none is empty."""
+"""The schedules by topic id. Empty schedules are removed."""
 Command = Callable[[State], Decision[ScheduleChange]]
-"""A function of `decisions`, with its other arguments."""
+"""A function of `decisions` with all arguments bound except the state."""
 
 
 class ScheduleMachine(StateMachine[State, Command, ScheduleChange]):
-    """Of one partition of `__schedules`."""
+    """The state machine of one partition of `__schedules`."""
 
     def initial(self) -> State:
         return {}

@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus. Generated: change a copy.
+# Alerting rules for Prometheus. This file is generated, so edit a copy.
 groups:
   - name: streamlog-critical
     rules:
@@ -7,63 +7,63 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} does not answer.'
-          description: 'Start it; the end of its log says why it stopped. If it runs, check operations.bind and the network.'
+          summary: 'Prometheus cannot scrape {{ $labels.instance }}.'
+          description: 'If the node has stopped, read the end of its log and start it. If it is running, check operations.bind and the network.'
       - alert: StreamlogNoNodeScraped
         expr: 'absent(up{job=~".*streamlog.*"})'
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'Prometheus knows no node, so no other alert can fire.'
+          summary: 'Prometheus scrapes no streamlog node, so no other alert can fire.'
           description: 'Scrape the nodes in a job with streamlog in its name.'
       - alert: StreamlogNodeFailed
         expr: 'streamlog_node_healthy == 0'
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} cannot continue.'
-          description: 'Read the event `node_failed` in its log; replace the disk if it names one.'
+          summary: '{{ $labels.instance }} has failed and cannot continue.'
+          description: 'Read the event `node_failed` in its log. Replace the disk if the event names it.'
       - alert: StreamlogNodesCutOff
         expr: 'max by (job) (streamlog_cluster_nodes - streamlog_cluster_live_nodes) > 0'
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'Nodes of {{ $labels.job }} do not hear each other.'
-          description: '`streamlog cluster status` names them. If all run, look at the network between them.'
+          summary: 'Some nodes of {{ $labels.job }} cannot reach each other.'
+          description: '`streamlog cluster status` names them. If all are running, check the network between them.'
       - alert: StreamlogNoMetadataLeader
         expr: 'sum by (job) (streamlog_metadata_leader) != 1'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.job }} does not have exactly one leading controller: topics and users cannot be changed.'
-          description: 'Start a majority of the controllers. With two leaders, the job holds two clusters.'
+          summary: '{{ $labels.job }} does not have exactly one metadata leader, so topics and users cannot be changed.'
+          description: 'Start a majority of the controllers. If there are two leaders, the Prometheus job scrapes two clusters.'
       - alert: StreamlogPartitionsWithoutLeader
         expr: 'max by (job) (streamlog_partitions{state="without_leader"}) > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Partitions of {{ $labels.job }} can be neither written nor read.'
-          description: 'A majority of their replicas is down or cut off: start the nodes that `streamlog cluster status` names.'
+          summary: 'Some partitions of {{ $labels.job }} have no leader and cannot be written or read.'
+          description: 'A majority of their replicas is down or unreachable. Start the nodes that `streamlog cluster status` names.'
       - alert: StreamlogReplicasFailed
         expr: 'streamlog_partitions{state="failed"} > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Replicas on {{ $labels.instance }} have stopped, by damage or a defect.'
-          description: 'Read the errors in its log, then restart it.'
+          summary: 'Replicas on {{ $labels.instance }} have stopped because of damaged data or a bug.'
+          description: 'Read the errors in the node''s log, then restart the node.'
       - alert: StreamlogDiskAlmostFull
         expr: 'streamlog_disk_free_bytes < 2 * streamlog_disk_reserve_bytes'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} refuses records, or will soon: its disk is near the reserve.'
+          summary: 'The disk of {{ $labels.instance }} is almost full, so the node refuses records or soon will.'
           description: 'Add space, or shorten the retention of the largest topics.'
       - alert: StreamlogQueueLosesMessages
         expr: 'max by (job, queue) (increase(streamlog_queue_deleted_total[15m])) > 0'
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: 'Messages of the queue {{ $labels.queue }} were deleted before they were done.'
+          summary: 'Messages of the queue {{ $labels.queue }} were deleted before they were processed.'
           description: 'Raise the retention of its topics, and add workers.'
   - name: streamlog-warning
     rules:
@@ -72,8 +72,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has not caught up.'
-          description: 'Its /readyz names the reasons. Restart no other node meanwhile.'
+          summary: '{{ $labels.instance }} is not ready.'
+          description: 'Its /readyz lists the reasons. Do not restart another node until it is ready.'
       - alert: StreamlogNodeProblem
         expr: 'streamlog_node_problems > 0'
         for: 5m
@@ -86,43 +86,43 @@ groups:
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} was started more than three times in an hour.'
-          description: 'The service manager''s log says why it ends; look for a limit on memory.'
+          summary: '{{ $labels.instance }} restarted more than three times in an hour.'
+          description: 'Read the service manager''s log to see why it exits, and check for a memory limit.'
       - alert: StreamlogNodeLeftOutOfService
         expr: 'max by (job, condition) (streamlog_cluster_node_conditions{condition!="active"}) > 0'
         for: 1440m
         labels: {severity: warning}
         annotations:
           summary: 'A node of {{ $labels.job }} has had the condition {{ $labels.condition }} for a day.'
-          description: '`streamlog node list` names it: return it to service, or remove it.'
+          description: 'Find it with `streamlog node list`, then return it to service or remove it.'
       - alert: StreamlogUnderReplicated
         expr: 'sum by (job) (streamlog_partitions_under_replicated) > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'The next failure may stop partitions of {{ $labels.job }}: replicas are down or far behind.'
+          summary: 'Replicas in {{ $labels.job }} are down or far behind, so one more failure may make partitions unavailable.'
           description: '`streamlog cluster status` names the node.'
       - alert: StreamlogElectionsFrequent
         expr: 'sum_over_time((increase(streamlog_elections_started_total[5m]) > bool 0)[1h:5m]) > 4'
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} began elections in more than four of the last twelve five-minute periods.'
-          description: 'Heartbeats get lost: look at the network and the load, or raise election.timeout.ms.'
+          summary: '{{ $labels.instance }} started elections in more than four of the last twelve five-minute periods.'
+          description: 'Heartbeats are being lost. Check the network and the load, or raise election.timeout.ms.'
       - alert: StreamlogMovesStalled
         expr: 'max by (job) (streamlog_cluster_moving_partitions) > 0 and sum by (job) (rate(streamlog_replication_copied_bytes_total[5m])) == 0'
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Partitions of {{ $labels.job }} are moving, and nothing is copied.'
-          description: '`streamlog partition moves` says what they wait for.'
+          summary: 'Partitions of {{ $labels.job }} are being moved, but no data is being copied.'
+          description: '`streamlog partition moves` shows what they are waiting for.'
       - alert: StreamlogDataDamaged
         expr: 'streamlog_storage_damaged_ranges > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'Damaged data on {{ $labels.instance }} is not being repaired.'
-          description: '`streamlog cluster status` names the partitions; start the nodes with their other replicas.'
+          description: '`streamlog cluster status` names the partitions. Start the nodes that hold their other replicas.'
       - alert: StreamlogDiskFailing
         expr: 'increase(streamlog_storage_damaged_ranges_found_total[1d]) > 3'
         for: 0m
@@ -135,36 +135,36 @@ groups:
         for: 60m
         labels: {severity: warning}
         annotations:
-          summary: 'At the rate of the last six hours, the disk of {{ $labels.instance }} is full within a day.'
+          summary: 'At the rate of the last six hours, the disk of {{ $labels.instance }} will be full within a day.'
           description: 'Add space, or shorten the retention of the largest topics.'
       - alert: StreamlogFsyncSlow
         expr: 'histogram_quantile(0.99, rate(streamlog_fsync_seconds_bucket{operation="journal"}[5m])) > 0.064'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} delays acknowledgements.'
-          description: 'Give the node a faster disk, or one of its own.'
+          summary: 'Slow fsyncs on {{ $labels.instance }} are delaying acknowledgements.'
+          description: 'Give the node a faster disk, or a disk that it does not share.'
       - alert: StreamlogJournalAlmostFull
         expr: 'streamlog_journal_live_bytes > 0.7 * streamlog_journal_limit_bytes'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Checkpoints on {{ $labels.instance }} do not keep up: records are refused soon.'
-          description: 'Raise journal.files, or find what makes its disk slow.'
+          summary: 'Checkpoints on {{ $labels.instance }} are falling behind, so the node will soon refuse records.'
+          description: 'Raise journal.files, or find out why the node''s disk is slow.'
       - alert: StreamlogEventLoopSlow
         expr: 'histogram_quantile(0.99, rate(streamlog_event_loop_lag_seconds_bucket[5m])) > 0.128'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has more work than its core does.'
-          description: 'Give it a core of its own, or move partitions to other nodes.'
+          summary: '{{ $labels.instance }} has more work than one CPU core can handle.'
+          description: 'Give the node a dedicated core, or move partitions to other nodes.'
       - alert: StreamlogRequestsFail
         expr: 'sum by (job, instance, reason) (rate(streamlog_node_errors_total{reason=~"OVERLOADED|DISK_FULL|INTERNAL_ERROR"}[5m])) > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} keeps refusing clients with {{ $labels.reason }}.'
-          description: 'Its log has the details of an internal error; the others need room, or less load.'
+          description: 'For INTERNAL_ERROR, read the node''s log. For DISK_FULL, free disk space. For OVERLOADED, reduce the load.'
       - alert: StreamlogConnectionsNearLimit
         expr: 'streamlog_connections_open / (streamlog_connections_limit > 0) > 0.8'
         for: 5m
@@ -177,56 +177,56 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'The clock of {{ $labels.instance }} differs from the others.'
-          description: 'Look after its NTP.'
+          summary: 'The clock of {{ $labels.instance }} differs from the other nodes'' clocks by more than a second.'
+          description: 'Check NTP on that machine.'
       - alert: StreamlogRetentionStopped
         expr: 'streamlog_node_clock_certain == 0'
         for: 120m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is not certain of the time and deletes nothing by age, so its disk fills.'
-          description: 'Set the clocks, and start the nodes that are down.'
+          summary: '{{ $labels.instance }} cannot confirm the time, so it deletes nothing by age and its disk is filling up.'
+          description: 'Synchronize the clocks, and start the nodes that are down.'
       - alert: StreamlogCertificateExpires
         expr: 'streamlog_certificate_expiry_timestamp_seconds - time() < 14 * 86400 and streamlog_certificate_renewal_due == 1'
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'A certificate of {{ $labels.instance }} expires within 14 days.'
-          description: 'Run `streamlog certs renew` and copy the files; no node restarts.'
+          description: 'Run `streamlog certs renew` and copy the files to the nodes. No restart is needed.'
       - alert: StreamlogLoginsFail
         expr: 'sum by (job) (increase(streamlog_logins_failed_total[10m])) > 20'
         for: 0m
         labels: {severity: warning}
         annotations:
           summary: 'More than 20 logins to {{ $labels.job }} failed in ten minutes.'
-          description: 'The event `login_refused` names user and address: an old password, or somebody who guesses.'
+          description: 'The event `login_refused` in the audit log names the user and the address. A client may have an old password, or someone may be guessing passwords.'
       - alert: StreamlogGroupLagNearRetention
         expr: 'max by (job, group, topic) (streamlog_group_lag_seconds) > on (job, topic) group_left max by (job, topic) (streamlog_topic_retention_seconds) / 2'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'The group {{ $labels.group }} is behind by half of the retention of {{ $labels.topic }}: records may go unread.'
-          description: 'Start or add members, or raise retention.ms; delete the group if nobody needs it.'
+          summary: 'The consumer group {{ $labels.group }} lags by more than half the retention of {{ $labels.topic }}, so records may be deleted unread.'
+          description: 'Start or add members, or raise retention.ms. Delete the group if it is no longer needed.'
       - alert: StreamlogGroupMembersStalled
         expr: 'sum by (job) (streamlog_groups_members_stalled) > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Consumers of {{ $labels.job }} hang, and keep their partitions.'
-          description: '`streamlog group describe` names them; see what their handlers wait for.'
+          summary: 'Consumers of {{ $labels.job }} have stopped making progress but still own partitions.'
+          description: '`streamlog group describe` names them. Check what their handlers are waiting for.'
       - alert: StreamlogGroupPartitionsUnowned
         expr: 'sum by (job) (streamlog_groups_partitions_unowned) > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Nobody reads partitions that groups of {{ $labels.job }} subscribe to.'
-          description: '`streamlog group describe` tells who holds a rebalance up.'
+          summary: 'Consumer groups of {{ $labels.job }} subscribe to partitions that no member reads.'
+          description: '`streamlog group describe` shows which member blocks the rebalance.'
       - alert: StreamlogQueueNotWorked
         expr: 'max by (job, queue) (streamlog_queue_messages{state="ready"}) > 0 and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0'
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Messages wait in the queue {{ $labels.queue }}, and none is acknowledged.'
+          summary: 'Messages are waiting in the queue {{ $labels.queue }}, but none are being acknowledged.'
           description: 'Start workers. `streamlog queue describe` says whether it is paused, and why.'
       - alert: StreamlogQueueNearRetention
         expr: 'max by (job, queue) (streamlog_queue_retention_used_ratio) > 0.5'
@@ -248,4 +248,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The queue {{ $labels.queue }} has new dead letters.'
-          description: '`streamlog queue dlq list` shows their errors; mend the cause, then redrive them.'
+          description: '`streamlog queue dlq list` shows their errors. Fix the cause, then redrive them.'

@@ -58,122 +58,137 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_node_info",
                 _G,
-                "Always 1; the labels say who the node is and which version it runs.",
+                "Always 1. The labels identify the node and its version.",
                 "Compare the versions of all nodes after an upgrade.",
                 ("node", "cluster", "rack", "version"),
             ),
             MetricInfo(
                 "streamlog_node_healthy",
                 _G,
-                "1 while the node can go on; 0 after its disk or its metadata failed.",
-                "0: read the event node_failed in the log, replace the disk if it names one.",
+                "1 while the node works, and 0 after its disk or its metadata has failed.",
+                "If it is 0, read the event node_failed in the log. Replace the disk if the event"
+                " names it.",
             ),
             MetricInfo(
                 "streamlog_node_ready",
                 _G,
-                "1 when the node is registered, caught up, and not stopping: what /readyz says.",
-                "0 for longer than a restart takes: /readyz names the reasons.",
+                "1 when the node is registered, has caught up and is not stopping, as /readyz"
+                " reports.",
+                "If it stays 0 for longer than a restart takes, /readyz lists the reasons.",
             ),
             MetricInfo(
                 "streamlog_node_problems",
                 _G,
-                "1 while this is wrong with the node, which lives with it.",
-                "Event problem_found, /readyz and `streamlog cluster status` say what to do.",
+                "1 while the node has this problem but keeps running.",
+                "The event problem_found, /readyz and `streamlog cluster status` say what to do.",
                 ("problem",),
             ),
             MetricInfo(
                 "streamlog_node_uptime_seconds",
                 _G,
-                "Time since the process made the node.",
-                "Falls at every restart; falls that nobody caused are in the service manager's log.",
+                "Time since the node started.",
+                "It resets at every restart. Look up unexpected restarts in the service manager's"
+                " log.",
             ),
             MetricInfo(
                 "streamlog_node_clock_ahead_seconds",
                 _G,
-                "How far the node's wall clock is ahead of that of most nodes; behind: below 0.",
-                "Far from 0: look after its NTP; beyond clock.offset.max.ms the node is not ready.",
+                "How far the node's wall clock is ahead of most nodes' clocks. It is negative if"
+                " the clock is behind.",
+                "If it is far from 0, check NTP on the node. Beyond clock.offset.max.ms, the node"
+                " is not ready.",
             ),
             MetricInfo(
                 "streamlog_node_clock_certain",
                 _G,
-                "1 while the node agrees with most others on the time; at 0 it deletes no records and no"
-                " committed offsets because of their age.",
-                "0 for hours: disks fill. /readyz and the event cluster_time_stepped say why; or half of"
-                " the nodes are down.",
+                "1 while the node agrees with most nodes on the time. At 0, it deletes no records"
+                " or committed offsets by age.",
+                "If it stays 0 for hours, disks fill up. See /readyz and the event"
+                " cluster_time_stepped, and check whether half of the nodes are down.",
             ),
             MetricInfo(
                 "streamlog_event_loop_lag_seconds",
                 _H,
-                "How late the event loop was, looked at ten times a second.",
-                "Often above 0.1: the node has more work than one core does; move leaders, or"
-                " partitions, to other nodes, or give the machine a core for each node.",
+                "Delay of the event loop, sampled ten times per second.",
+                "If it is often above 0.1, the node has more work than a core can do. Move leaders"
+                " or partitions to other nodes, or give each node on the machine its own core.",
             ),
             MetricInfo(
                 "streamlog_node_calls_total",
                 _C,
-                "Calls and streams that began, by method.",
-                "Thousands of unary calls a second cost a core: clients should keep streams open.",
+                "Calls and streams started, by method.",
+                "Thousands of unary calls per second use up a core, so busy clients should keep"
+                " streams open.",
                 ("method",),
             ),
             MetricInfo(
                 "streamlog_node_call_seconds",
                 _S,
-                "Calls that were answered, and the time they took, by method; streams are not here.",
-                "A growing average of CreateTopic and the like: metadata waits for its majority.",
+                "Number and total duration of completed unary calls, by method.",
+                "If the average of CreateTopic and similar calls grows, metadata changes are"
+                " waiting for a majority of the controllers.",
                 ("method",),
             ),
             MetricInfo(
                 "streamlog_node_streams_open",
                 _G,
                 "Streams that clients and other nodes hold open, by method.",
-                "Each costs memory and descriptors; if it only grows, clients leave streams behind.",
+                "Each stream uses memory and file descriptors. If the number only grows, clients"
+                " are leaking streams.",
                 ("method",),
             ),
             MetricInfo(
                 "streamlog_connections_open",
                 _G,
-                "Connections of clients and other nodes, looked at every ten seconds at least.",
-                "A client needs one for each node; more are clients that make one for each call.",
+                "Open connections from clients and other nodes, counted at least every ten"
+                " seconds.",
+                "A client needs one connection per node. If there are many more, look for clients"
+                " that connect for each call.",
             ),
             MetricInfo(
                 "streamlog_connections_limit",
                 _G,
-                "Connections that the node may have: open.connections, or what the limit on open"
-                " files leaves; further ones are closed at once.",
+                "Maximum number of connections, set by open.connections or by the limit on open"
+                " files. The node closes further connections at once.",
                 "Raise the limit on open files (ulimit -n, LimitNOFILE) before it is reached.",
             ),
             MetricInfo(
                 "streamlog_node_errors_total",
                 _C,
-                "Errors that were told, inside of streams and as ends of calls, by method and"
-                " reason.",
-                "NOT_LEADER and LEADER_NOT_AVAILABLE come in bursts after a change of leaders and"
-                " are harmless; OVERLOADED, DISK_FULL and INTERNAL_ERROR are not.",
+                "Errors returned to callers, within streams or as the status of a call, by method"
+                " and reason.",
+                "Bursts of NOT_LEADER and LEADER_NOT_AVAILABLE after a leader change are"
+                " harmless. Investigate OVERLOADED, DISK_FULL and INTERNAL_ERROR.",
                 ("method", "reason"),
             ),
             MetricInfo(
                 "streamlog_logins_failed_total",
                 _C,
-                "Passwords, keys and tokens that were refused as wrong.",
-                "Grows: the event login_refused names user and address.",
+                "Logins refused because of a wrong password, key or token.",
+                "If it grows, the event login_refused in the audit log names the user and the"
+                " address.",
             ),
             MetricInfo(
                 "streamlog_certificate_expiry_timestamp_seconds",
                 _G,
-                "When the first of the node's certificates expires, in Unix time; absent without any.",
-                "Renew before: afterwards neither clients nor nodes connect.",
+                "Unix time at which the node's first certificate expires. It is absent if the"
+                " node has no certificate.",
+                "Renew before this time, because neither clients nor nodes can connect afterwards.",
             ),
             MetricInfo(
                 "streamlog_certificate_renewal_due",
                 _G,
-                "1 in the last 30 days of a certificate, or the last fifth of a short-lived one.",
-                "1: `streamlog certs renew`, or see why your tool did not.",
+                "1 during the last 30 days of a certificate, or during the last fifth of a"
+                " short-lived one.",
+                "If it is 1, run `streamlog certs renew`, or find out why your renewal tool did"
+                " not run.",
             ),
             MetricInfo(
                 "streamlog_quota_throttled_seconds_total",
                 _C,
-                "For how long users were held back, by the quota that they were over.",
-                "Its rate is the number of users that are slowed down: `streamlog quota list`.",
+                "Time for which users were throttled, by the quota that they exceeded.",
+                "Its rate is the number of users being throttled. `streamlog quota list` shows"
+                " their quotas.",
                 ("quota",),
             ),
         ),
@@ -185,44 +200,47 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_produce_batches_total",
                 _C,
                 "Batches that were stored and acknowledged, by topic.",
-                "Records by batches below ten or so: producers should linger longer.",
+                "If batches average fewer than about ten records, producers should linger longer.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_produce_records_total",
                 _C,
                 "Records that were stored and acknowledged, by topic.",
-                "The rate of the topic; compare it with streamlog_fetch_records_total.",
+                "Its rate is the topic's write rate. Compare it with"
+                " streamlog_fetch_records_total.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_produce_bytes_total",
                 _C,
-                "Bytes of their payloads as stored, compressed, by topic.",
-                "Times retention.ms this is what the topic will take on each replica's disk.",
+                "Payload bytes that were stored, after compression, by topic.",
+                "Multiply its rate by the retention time to estimate the disk space for one copy"
+                " of the topic.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_produce_duplicates_total",
                 _C,
-                "Batches that were recognised as stored before, by topic.",
-                "Producers retry: look for lost connections, or timeouts shorter than commits.",
+                "Batches that were recognized as duplicates of stored batches, by topic.",
+                "If it grows, producers are retrying. Look for lost connections, or for timeouts"
+                " that are shorter than a commit takes.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_produce_latency_seconds",
                 _H,
-                "From reading a batch to having its result: waits for room, fsyncs and the majority"
-                " included.",
-                "High while streamlog_commit_latency_seconds is low: the node is at its in-flight"
-                " bound, see streamlog_budget_waits_total.",
+                "Time from receiving a batch to having its result, including waits for buffer"
+                " space, fsyncs and the majority.",
+                "If it is high while streamlog_commit_latency_seconds is low, the node is at its"
+                " limit of in-flight bytes. See streamlog_budget_waits_total.",
             ),
             MetricInfo(
                 "streamlog_commit_latency_seconds",
                 _H,
-                "From proposing a batch to its commit: the fsyncs of a majority.",
-                "High with a high streamlog_fsync_seconds: this disk; otherwise those of the"
-                " followers, or the network between.",
+                "Time from proposing a batch until a majority has fsynced it.",
+                "If streamlog_fsync_seconds is also high, this node's disk is slow. Otherwise,"
+                " check the followers' disks and the network.",
             ),
         ),
     ),
@@ -232,36 +250,40 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_fetch_responses_total",
                 _C,
-                "Messages with data that were sent to readers, by topic.",
-                "Bytes by responses below a few KB: readers should ask for min_bytes.",
+                "Responses with data that were sent to consumers, by topic.",
+                "If responses average less than a few KB, consumers should set min_bytes.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_fetch_records_total",
                 _C,
-                "Records sent to readers, by topic.",
-                "Below the rate of produced records: readers fall behind.",
+                "Records sent to consumers, by topic.",
+                "If its rate is below the rate of produced records, consumers are falling behind.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_fetch_bytes_total",
                 _C,
-                "Bytes of batches that were sent to readers, by topic.",
-                "The network that readers take; many times the produced bytes: many readers.",
+                "Bytes of batches sent to consumers, by topic.",
+                "Its rate is the network bandwidth that consumers use. With many consumers, it is"
+                " a multiple of the produced bytes.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_fetch_follower_bytes_total",
                 _C,
-                "Of those, the bytes that followers sent to readers in their rack, by topic.",
-                "Flat though readers name a rack: it is no node's, or its followers are behind.",
+                "The part of streamlog_fetch_bytes_total that followers sent to consumers in"
+                " their rack, by topic.",
+                "If it stays flat although consumers name a rack, no node is in that rack or its"
+                " followers are behind.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_fetch_disk_reads_total",
                 _C,
                 "Reads for Fetch streams that had to wait for the disk.",
-                "High: readers are far behind, beyond the page cache; more memory helps.",
+                "If its rate is high, consumers are reading old data that is not in the page"
+                " cache. More memory helps.",
             ),
         ),
     ),
@@ -271,26 +293,28 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_budget_used_bytes",
                 _G,
-                "Bytes held in memory: unanswered produce requests, reads for fetches, large records"
-                " on their way to subscribers, uncommitted entries, received entries that are not"
-                " on the disk.",
-                "At its limit for long: what drains it is too slow; see commit latency and fsyncs.",
+                "Bytes held in each memory budget: produce (unanswered requests), fetch (reads),"
+                " subscribe (large records being sent), uncommitted (entries awaiting a majority)"
+                " and received (entries awaiting the disk).",
+                "If a budget stays at its limit, it drains too slowly. Check the commit latency"
+                " and the fsync times.",
                 ("budget",),
             ),
             MetricInfo(
                 "streamlog_budget_limit_bytes",
                 _G,
-                "The bound of each, from the settings.",
-                "Raise the setting only when the memory is there.",
+                "The configured limit of each memory budget.",
+                "Raise a limit only if the machine has the memory.",
                 ("budget",),
             ),
             MetricInfo(
                 "streamlog_budget_waits_total",
                 _C,
-                "Times that a stream was not read on because a bound was reached.",
-                "Grows: clients are held back; that is what bounds are for, unless it is all the"
-                " time. produce_stream: connection.inflight.bytes, produce: node.inflight.bytes,"
-                " fetch: fetch.buffer.bytes, subscribe: subscribe.buffer.bytes.",
+                "Number of times that a stream had to wait because a memory budget was full.",
+                "Occasional waits are normal backpressure. If they are constant, check the"
+                " budget's setting: connection.inflight.bytes for produce_stream,"
+                " node.inflight.bytes for produce, fetch.buffer.bytes for fetch, and"
+                " subscribe.buffer.bytes for subscribe.",
                 ("budget",),
             ),
         ),
@@ -301,117 +325,127 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_fsync_seconds",
                 _H,
-                "Durable writes, by operation: a flush of the journal, a large append straight to"
-                " its segment, an fsync of a file, one of a directory.",
-                "journal above some 10 ms: the disk is slow or shared; it bounds the latency of"
-                " every acknowledgement. sync may be ten times that without harm.",
+                "Duration of durable writes, by operation: journal (a journal flush), direct (a"
+                " large append to its segment), sync (an fsync of a file) and directory (an fsync"
+                " of a directory).",
+                "If journal takes more than about 10 ms, the disk is slow or shared, which delays"
+                " every acknowledgement. For sync, ten times that is harmless.",
                 ("operation",),
             ),
             MetricInfo(
                 "streamlog_fsync_failures_total",
                 _C,
                 "Durable writes that failed, by operation.",
-                "Any but a full disk stops the node for good: replace the disk.",
+                "Any failure other than a full disk stops the node. Replace the disk.",
                 ("operation",),
             ),
             MetricInfo(
                 "streamlog_storage_appended_bytes_total",
                 _C,
-                "Bytes of entries that were taken, as a leader and as a follower.",
-                "Compare with the written bytes below: twice is usual, more is overhead.",
+                "Bytes of entries appended on this node, as a leader or as a follower.",
+                "Compare it with streamlog_storage_written_bytes_total. Writing twice as much is"
+                " normal, and more is overhead.",
             ),
             MetricInfo(
                 "streamlog_storage_written_bytes_total",
                 _C,
-                "Bytes that were written, by kind of file: journal, segment, checkpoint.",
-                "journal far above appended bytes: many tiny flushes; producers should batch.",
+                "Bytes written to disk, by kind of file: journal, segment or checkpoint.",
+                "If journal is far above the appended bytes, there are many tiny flushes, and"
+                " producers should send larger batches.",
                 ("file",),
             ),
             MetricInfo(
                 "streamlog_storage_direct_bytes_total",
                 _C,
-                "Of the segment bytes those of large appends, which the journal only refers to.",
-                "None with large batches: they are below journal.direct.bytes.",
+                "Bytes of large appends that went straight to their segments, with only a"
+                " reference in the journal.",
+                "If it stays 0 although batches are large, they are still smaller than"
+                " journal.direct.bytes.",
             ),
             MetricInfo(
                 "streamlog_storage_unwritten_bytes",
                 _G,
-                "Journalled bytes that are not yet in their segment files.",
-                "Grows without end: the disk takes less than what comes in; OVERLOADED follows.",
+                "Bytes that are in the journal but not yet in their segment files.",
+                "If it keeps growing, data arrives faster than the disk can write it, and"
+                " producers will get OVERLOADED.",
             ),
             MetricInfo(
                 "streamlog_storage_oldest_write_seconds",
                 _G,
-                "For how long the longest wait for a durable write has lasted; 0 when none waits.",
-                "Above election.timeout.ms the node gives its leaderships up: the disk stalls.",
+                "Age of the oldest unfinished durable write, or 0 if there is none.",
+                "If it exceeds election.timeout.ms, the disk has stalled, and the node gives up"
+                " its leaderships.",
             ),
             MetricInfo(
                 "streamlog_journal_flushes_total",
                 _C,
                 "Durable writes of the journal.",
-                "Frames by flushes says how many writes share one; near 1 under load: the disk is"
-                " so fast that nothing gathers, which is fine.",
+                "Divide streamlog_journal_frames_total by this to see how many writes share a"
+                " flush. A ratio near 1 under load only means that the disk is fast.",
             ),
             MetricInfo(
                 "streamlog_journal_frames_total",
                 _C,
-                "Entries, votes and truncations that were journalled.",
+                "Entries, votes and truncations written to the journal.",
                 "See streamlog_journal_flushes_total.",
             ),
             MetricInfo(
                 "streamlog_journal_live_bytes",
                 _G,
-                "Bytes of the journal that no checkpoint covers.",
-                "Near its limit: checkpoints do not keep up; produce is refused as OVERLOADED."
-                " Add journal.files, or find what makes fsyncs of segments slow.",
+                "Bytes of the journal that no checkpoint covers yet.",
+                "Near the limit, checkpoints are falling behind, and producers get OVERLOADED."
+                " Raise journal.files, or find out why fsyncs of segments are slow.",
             ),
             MetricInfo(
                 "streamlog_journal_limit_bytes",
                 _G,
-                "Bytes that the journal may have: journal.files times journal.file.bytes.",
-                "A restart replays at most so much.",
+                "Maximum size of the journal, which is journal.files times journal.file.bytes.",
+                "A restart replays at most this many bytes.",
             ),
             MetricInfo(
                 "streamlog_journal_pending_bytes",
                 _G,
-                "Bytes that wait for the next flush.",
-                "High for long: flushes are slow, see streamlog_fsync_seconds.",
+                "Bytes waiting for the next journal flush.",
+                "If it stays high, flushes are slow. See streamlog_fsync_seconds.",
             ),
             MetricInfo(
                 "streamlog_journal_stalls_total",
                 _C,
                 "Flushes that had to wait for a journal file.",
-                "Grows: add journal.files, or free space on the disk.",
+                "If it grows, raise journal.files or free disk space.",
             ),
             MetricInfo(
                 "streamlog_checkpoints_total",
                 _C,
                 "Checkpoints that were taken.",
-                "Many a second: the journal is small for what is written; add journal.files.",
+                "If there are many per second, the journal is too small for the write rate. Raise"
+                " journal.files.",
             ),
             MetricInfo(
                 "streamlog_disk_free_bytes",
                 _G,
-                "Space left on the disk of the data directory, the reserve included.",
-                "Falls towards streamlog_disk_reserve_bytes: shorten retention, or add space.",
+                "Free space on the data directory's disk, including the reserve.",
+                "If it approaches streamlog_disk_reserve_bytes, shorten retention or add space.",
             ),
             MetricInfo(
                 "streamlog_disk_reserve_bytes",
                 _G,
-                "Space kept for votes, checkpoints and deletions: disk.reserve.bytes.",
-                "With less free space than this, records are refused as DISK_FULL.",
+                "Space that disk.reserve.bytes reserves for votes, checkpoints and deletions.",
+                "With less free space than this, the node refuses records with DISK_FULL.",
             ),
             MetricInfo(
                 "streamlog_topic_disk_bytes",
                 _G,
-                "Bytes of the replicas on this node, by topic; (metadata) is the metadata's log.",
-                "The largest are what shorter retention frees most from.",
+                "Size of the replicas on this node, by topic. The metadata log appears as"
+                " (metadata).",
+                "To free space, shorten the retention of the largest topics.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_topic_retention_seconds",
                 _G,
-                "retention.ms of the topics with replicas on this node; absent where it is unlimited.",
+                "The retention.ms, in seconds, of each topic with a replica on this node. It is"
+                " absent if retention is unlimited.",
                 "Compare it with streamlog_group_lag_seconds.",
                 TOPIC,
             ),
@@ -419,65 +453,68 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_topic_segments",
                 _G,
                 "Segment files of the replicas on this node, by topic.",
-                "Many small ones: segment.bytes or segment.ms are low for the topic's rate.",
+                "If there are many small segments, segment.bytes or segment.ms is too low for the"
+                " topic's write rate.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_topic_replicas",
                 _G,
                 "Replicas on this node, by topic.",
-                "Very uneven between nodes: partitions were placed before nodes were added.",
+                "If nodes differ widely, the partitions were placed before some nodes were added.",
                 TOPIC,
             ),
             MetricInfo(
                 "streamlog_segment_files_open",
                 _G,
                 "Segment files that are open.",
-                "At its limit with many streamlog_fetch_disk_reads_total: raise open.files.",
+                "If it is at its limit while streamlog_fetch_disk_reads_total grows quickly,"
+                " raise open.files.",
             ),
             MetricInfo(
                 "streamlog_segment_files_limit",
                 _G,
-                "Most segment files that are open at a time: open.files.",
+                "Maximum number of open segment files, set by open.files.",
                 "See streamlog_segment_files_open.",
             ),
             MetricInfo(
                 "streamlog_storage_damaged_ranges",
                 _G,
-                "Segments and snapshots that could not be read back and are not repaired yet, as far"
-                " as they were met since the start.",
-                "Above 0 for minutes: no replica has them sound and at hand; the event"
-                " repair_postponed says what each node answered, `streamlog cluster status` which"
-                " partitions they are of. A restart only forgets them until they are read again.",
+                "Damaged parts of segments and snapshots that were found since the node started"
+                " and are not repaired yet.",
+                "If it stays above 0 for minutes, no reachable replica has an intact copy. The"
+                " event repair_postponed shows each node's answer, and `streamlog cluster status`"
+                " names the partitions. A restart only hides the damage until it is read again.",
             ),
             MetricInfo(
                 "streamlog_storage_damaged_ranges_found_total",
                 _C,
-                "Those that were found, by readers, by repair and by scrubbing.",
-                "One now and then: nothing. Several on one node: its disk is failing, replace it.",
+                "Damaged ranges found by reads, repairs and scrubbing.",
+                "An occasional one needs no action. If one node finds several, its disk is"
+                " failing, so replace it.",
             ),
             MetricInfo(
                 "streamlog_storage_damaged_ranges_mended_total",
                 _C,
-                "Those that were replaced by another replica's copy, or written again.",
-                "Found ones that are neither repaired nor open were deleted with their log, or part"
-                " of it, or a snapshot install replaced it.",
+                "Damaged ranges that were repaired from another replica or rewritten.",
+                "A range that was found but is neither repaired nor still damaged was deleted"
+                " with its part of the log, or replaced by a snapshot install.",
             ),
             MetricInfo(
                 "streamlog_scrub_bytes_total",
                 _C,
-                "Bytes that scrubbing read.",
-                "Divide streamlog_topic_disk_bytes by its rate: so long takes a round. More than"
-                " scrub.interval.ms: raise scrub.bytes.per.second.",
+                "Bytes read by scrubbing.",
+                "Divide streamlog_topic_disk_bytes by its rate to get the duration of a round. If"
+                " that exceeds scrub.interval.ms, raise scrub.bytes.per.second.",
             ),
             MetricInfo(
                 "streamlog_scrub_rounds_total",
                 _C,
-                "Rounds of scrubbing that ended, by result: complete (each log was read to its"
-                " end, damaged ranges apart), incomplete.",
-                "No complete one for longer than scrub.interval.ms and a round take: corruption goes"
-                " unnoticed where nobody reads. With incomplete ones, events scrub_interrupted"
-                " name logs and reasons.",
+                "Finished rounds of scrubbing, by result: complete (every log was read to its"
+                " end, except for damaged ranges) or incomplete.",
+                "If no round completes within scrub.interval.ms plus the duration of a round,"
+                " corruption in unread data goes unnoticed. The event scrub_interrupted names the"
+                " logs and the reasons.",
                 ("result",),
             ),
         ),
@@ -488,99 +525,112 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_partitions",
                 _G,
-                "Replicas on this node by state: led (here), followed (a live node leads),"
-                " without_leader (no live leader is known), failed (stopped for good).",
-                "without_leader for longer than an election (some seconds): a majority is down or"
-                " cut off. failed: read the log; the replica must be replaced.",
+                "Replicas on this node, by state: led (this node leads), followed (another live"
+                " node leads), without_leader (no live leader is known) or failed (stopped by an"
+                " error).",
+                "If without_leader lasts longer than an election, which takes a few seconds, a"
+                " majority is down or unreachable. For failed, read the node's log, because the"
+                " replica must be replaced.",
                 ("state",),
             ),
             MetricInfo(
                 "streamlog_partitions_under_replicated",
                 _G,
-                "Partitions led here, of which another replica is down, blank or far behind.",
-                "Above 0: the next failure may stop them. Find the node in"
+                "Partitions led by this node that have a replica that is down, empty or far"
+                " behind.",
+                "If it is above 0, one more failure may make them unavailable. Find the node with"
                 " streamlog_replication_peer_connected and streamlog_replication_lag_records.",
             ),
             MetricInfo(
                 "streamlog_partitions_not_caught_up",
                 _G,
-                "Replicas on this node by reason: behind, unheard (the leader did not tell yet how"
-                " far it is), installing (a snapshot install is under way), missing (not created yet), lost (is"
-                " gone, or its journal is damaged).",
-                "Wait while behind and installing fall. lost: the disk lost data.",
+                "Replicas on this node that have not caught up, by reason: behind, unheard (the"
+                " leader has not reported its position yet), installing (receiving a snapshot),"
+                " missing (not created yet) or lost (gone, or its journal is damaged).",
+                "No action is needed while behind and installing decrease. If lost is above 0,"
+                " the disk has lost data.",
                 ("reason",),
             ),
             MetricInfo(
                 "streamlog_replication_lag_records",
                 _G,
-                "Offsets that replicas on another node lack of what is led here, by that node.",
-                "Grows: that node or the way to it is too slow.",
+                "Offsets by which each other node's replicas lag behind the partitions that this"
+                " node leads.",
+                "If it grows, that node or the network to it is too slow.",
                 NODE,
             ),
             MetricInfo(
                 "streamlog_replication_partition_lag_records",
                 _G,
-                "The most that a replica of a partition led here lacks; the 50 worst only.",
+                "Lag of the slowest replica of each partition that this node leads. Only the 50"
+                " worst partitions are shown.",
                 "See streamlog_replication_lag_records.",
                 ("topic", "partition"),
             ),
             MetricInfo(
                 "streamlog_replication_own_lag_records",
                 _G,
-                "Offsets that the replicas of this node lack of what their leaders committed.",
-                "Grows: this node is too slow; compare its fsyncs with those of others.",
+                "Committed offsets that this node's replicas have not yet received from their"
+                " leaders.",
+                "If it grows, this node is too slow. Compare its fsync times with those of other"
+                " nodes.",
             ),
             MetricInfo(
                 "streamlog_replication_peer_connected",
                 _G,
-                "1 while the control stream to the node stands.",
-                "0: the node is down, cut off, or refuses this one (its log says why).",
+                "1 while the control stream to the other node is connected.",
+                "If it is 0, the other node is down, is unreachable, or refuses this node. Its"
+                " log gives the reason for a refusal.",
                 NODE,
             ),
             MetricInfo(
                 "streamlog_replication_queue_bytes",
                 _G,
-                "Bytes of entries that wait to be sent to the node.",
-                "High for long: the network to the node, or the node, is too slow.",
+                "Bytes of entries waiting to be sent to the other node.",
+                "If it stays high, that node or the network to it is too slow.",
                 NODE,
             ),
             MetricInfo(
                 "streamlog_elections_started_total",
                 _C,
-                "Elections that this node began because no leader was heard.",
-                "Grows without failures: the network or a loaded machine loses heartbeats; see"
-                " streamlog_event_loop_lag_seconds, or raise election.timeout.ms.",
+                "Elections that this node started because it received nothing from a leader.",
+                "If it grows although no node failed, the network or an overloaded machine is"
+                " losing heartbeats. Check streamlog_event_loop_lag_seconds, or raise"
+                " election.timeout.ms.",
             ),
             MetricInfo(
                 "streamlog_elections_won_total",
                 _C,
-                "Leaderships that began here, those handed over included.",
+                "Leaderships that this node gained, including transfers.",
                 "See streamlog_elections_started_total.",
             ),
             MetricInfo(
                 "streamlog_leaderships_lost_total",
                 _C,
-                "Leaderships that ended here, those handed over included.",
+                "Leaderships that this node lost, including transfers.",
                 "See streamlog_elections_started_total.",
             ),
             MetricInfo(
                 "streamlog_replication_installs_total",
                 _C,
-                "Logs on this node that were replaced by a copy of the leader's.",
-                "Grows in normal work: retention removes what slow replicas still need.",
+                "Logs on this node that were replaced by a copy of the leader's log.",
+                "If it grows in normal operation, retention is deleting records that slow"
+                " replicas still need.",
             ),
             MetricInfo(
                 "streamlog_replication_copied_bytes_total",
                 _C,
-                "Bytes that this node copied to new replicas on other nodes, before they voted.",
-                "Its rate stays below move.bytes.per.second; stands still while partitions move:"
-                " `streamlog partition moves` names what they wait for.",
+                "Bytes that this node copied to new replicas on other nodes before they became"
+                " voters.",
+                "move.bytes.per.second limits its rate. If it stays flat while partitions move,"
+                " `streamlog partition moves` shows what they are waiting for.",
             ),
             MetricInfo(
                 "streamlog_replication_dropped_messages_total",
                 _C,
-                "Messages for replicas that are not on this node.",
-                "Some come with creations and deletions; a steady rate: nodes differ in metadata.",
+                "Raft messages that were dropped because their replica is not on this node.",
+                "A few are normal when topics are created or deleted. A steady rate means that"
+                " nodes disagree about the metadata.",
             ),
         ),
     ),
@@ -590,111 +640,116 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_groups",
                 _G,
-                "Consumer groups that this node coordinates by phase: empty, stable, reconciling."
-                " Looked at each groups.survey.ms, as the lag and the alarms below.",
-                "reconciling for longer than rebalances take: `streamlog group describe` names the"
-                " members that have yet to give something up.",
+                "Consumer groups that this node coordinates, by phase: empty, stable or"
+                " reconciling. This metric, the lag and the alarms are updated every"
+                " groups.survey.ms.",
+                "If a group is reconciling for longer than a rebalance takes, `streamlog group"
+                " describe` names the members that have not released their partitions.",
                 ("phase",),
             ),
             MetricInfo(
                 "streamlog_groups_members",
                 _G,
-                "Members of all groups that this node coordinates.",
-                "Falls without anybody's doing: see streamlog_groups_rebalances_total.",
+                "Members of all consumer groups that this node coordinates.",
+                "If it drops unexpectedly, see streamlog_groups_rebalances_total.",
             ),
             MetricInfo(
                 "streamlog_groups_commits_total",
                 _C,
-                "Commits that took effect, of groups that this node coordinates; resets count.",
-                "Some hundreds a second and more of one group: its members should commit less"
-                " often, and more at a time.",
+                "Successful offset commits and resets in the consumer groups that this node"
+                " coordinates.",
+                "If one group commits hundreds of times per second, its members should commit"
+                " less often.",
             ),
             MetricInfo(
                 "streamlog_groups_committed_positions_total",
                 _C,
-                "Offsets in these commits.",
+                "Partition offsets stored by commits and resets.",
                 "See streamlog_groups_commits_total.",
             ),
             MetricInfo(
                 "streamlog_groups_rebalances_total",
                 _C,
-                "Times that a group's epoch moved, by cause: member_joined, member_returned,"
+                "Rebalances of consumer groups, by cause: member_joined, member_returned,"
                 " subscription_changed, member_left, session_expired, rebalance_timed_out,"
-                " no_progress, topics_changed, offsets_reset.",
-                "session_expired and rebalance_timed_out grow: members are slow, cut off, or are"
-                " killed instead of stopped.",
+                " no_progress, topics_changed or offsets_reset.",
+                "If session_expired or rebalance_timed_out grows, members are slow, unreachable,"
+                " or being killed instead of stopped gracefully.",
                 ("cause",),
             ),
             MetricInfo(
                 "streamlog_groups_members_stalled",
                 _G,
-                "Members that are alive, own partitions, and have handled nothing for longer than"
+                "Live members that own partitions but have processed nothing for longer than"
                 " groups.alarm.no.progress.ms.",
-                "Above 0: `streamlog group describe` names them; see what their handlers wait for."
-                " groups.no.progress.ms expires such members.",
+                "If it is above 0, `streamlog group describe` names them. Check what their"
+                " handlers are waiting for. Set groups.no.progress.ms to remove such members"
+                " automatically.",
             ),
             MetricInfo(
                 "streamlog_groups_partitions_unowned",
                 _G,
-                "Partitions that a group subscribes to and that nobody has owned for longer than"
-                " groups.alarm.unowned.ms.",
-                "Above 0: nobody reads them; `streamlog group describe` tells who holds a"
-                " rebalance up.",
+                "Subscribed partitions that have had no owner in their consumer group for longer"
+                " than groups.alarm.unowned.ms.",
+                "If it is above 0, no member reads these partitions. `streamlog group describe`"
+                " shows which member blocks the rebalance.",
             ),
             MetricInfo(
                 "streamlog_groups_positions_unmeasured",
                 _G,
-                "Committed offsets whose lag is not known: their leaders did not answer, or there are more"
-                " than 20,000 on this node.",
-                "Above 0 for long: the lag below is too low; see streamlog_partitions for"
+                "Committed offsets whose lag is unknown, because their leaders did not answer or"
+                " because this node has more than 20,000.",
+                "While it is above 0, the lag metrics are too low. Check streamlog_partitions for"
                 " partitions without a leader.",
             ),
             MetricInfo(
                 "streamlog_groups_survey_age_seconds",
                 _G,
-                "Since the groups were looked at last.",
-                "Many times groups.survey.ms: the node has more work than it can do.",
+                "Time since the consumer group metrics were last updated.",
+                "If it is many times groups.survey.ms, the node is overloaded.",
             ),
             MetricInfo(
                 "streamlog_group_members",
                 _G,
-                "Members by group; the 500 groups with most lag only.",
-                "Below what you run: members are down, or read under another name.",
+                "Members of each consumer group. Only the 500 groups with the most lag are shown.",
+                "If it is lower than the number of consumers that you run, some are down or use"
+                " another group name.",
                 GROUP,
             ),
             MetricInfo(
                 "streamlog_group_total_lag_records",
                 _G,
-                "Offsets that a group has yet to read, of all partitions in which it has a"
-                " committed offset; the 500 groups with most lag only.",
-                "Grows: its members handle less than is produced; add members, as far as there are"
-                " partitions.",
+                "A consumer group's unread offsets, summed over the partitions in which it has a"
+                " committed offset. Only the 500 groups with the most lag are shown.",
+                "If it grows, the members cannot keep up with the producers. Add members, up to"
+                " the number of partitions.",
                 GROUP,
             ),
             MetricInfo(
                 "streamlog_group_longest_lag_seconds",
                 _G,
-                "Age of the oldest record that a group has yet to read, by the record's timestamp;"
-                " the 500 groups with most lag only.",
-                "Comes near the topic's retention.ms: records will go unread.",
+                "Age of a consumer group's oldest unread record, by its timestamp. Only the 500"
+                " groups with the most lag are shown.",
+                "If it approaches the topic's retention.ms, records will be deleted before they"
+                " are read.",
                 GROUP,
             ),
             MetricInfo(
                 "streamlog_group_lag_records",
                 _G,
-                "Offsets that a group has yet to read, by partition; the 500 partitions with most"
-                " lag only.",
-                "High in one partition only: one key takes most of the records, or its owner is"
-                " slow.",
+                "A consumer group's unread offsets in one partition. Only the 500 partitions with"
+                " the most lag are shown.",
+                "If it is high in only one partition, one key has most of the records or the"
+                " partition's owner is slow.",
                 ("group", "topic", "partition"),
             ),
             MetricInfo(
                 "streamlog_group_lag_seconds",
                 _G,
-                "Age of the oldest record that a group has yet to read, by partition; the 500"
-                " partitions with most lag only.",
-                "High with few records of lag: its owner stands still, see"
-                " streamlog_groups_members_stalled.",
+                "Age of a consumer group's oldest unread record in one partition. Only the 500"
+                " partitions with the most lag are shown.",
+                "If it is high although few records are unread, the partition's owner has"
+                " stalled. See streamlog_groups_members_stalled.",
                 ("group", "topic", "partition"),
             ),
         ),
@@ -705,29 +760,35 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_queues",
                 _G,
-                f"Queues that this node coordinates. The {QUEUES_SHOWN} with most open messages"
-                " have the series below, whose counters begin with the queue and move with it.",
-                f"Above {QUEUES_SHOWN}: `streamlog queue list` has them all.",
+                "Queues that this node coordinates. The other queue metrics cover the"
+                f" {QUEUES_SHOWN} with the most open messages. Their counters start when the queue"
+                " is created and survive a change of coordinator.",
+                f"If there are more than {QUEUES_SHOWN}, use `streamlog queue list` to see them"
+                " all.",
             ),
             MetricInfo(
                 "streamlog_queue_open_messages",
                 _G,
-                "Messages that a queue has read and is not done with.",
-                "At max.open the queue reads no further: see which state they are in.",
+                "Messages that a queue has read from its topics and not finished with.",
+                "At max.open, the queue stops reading. Check their states in"
+                " streamlog_queue_messages.",
                 QUEUE,
             ),
             MetricInfo(
                 "streamlog_queue_messages",
                 _G,
-                "Open messages by state: ready, leased, delayed, dead (not stored as a dead letter yet).",
-                "ready: add workers. delayed: handlers fail. dead: see `streamlog queue describe`.",
+                "A queue's open messages, by state: ready, leased, delayed or dead (not yet"
+                " stored as a dead letter).",
+                "If many are ready, add workers. If many are delayed, handlers are failing. If"
+                " many are dead, run `streamlog queue describe`.",
                 ("queue", "state"),
             ),
             MetricInfo(
                 "streamlog_queue_unread_records",
                 _G,
-                "Offsets that a queue has not read yet: at most so many more messages wait. About 2 s old.",
-                "Grows: add workers, before retention deletes the records.",
+                "Offsets that a queue has not read yet, which is an upper bound on its further"
+                " messages. The value is about 2 s old.",
+                "If it grows, add workers before retention deletes the records.",
                 QUEUE,
             ),
             MetricInfo(
@@ -742,7 +803,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 _G,
                 "The share of its topic's retention, by age or by size, that a queue's oldest message"
                 " has used up. It is 0 for a queue that holds retention back.",
-                "From 1 on, retention may delete undelivered messages. Add workers, or set hold.retention.",
+                "At 1 or above, retention may delete undelivered messages. Add workers, or set"
+                " hold.retention.",
                 QUEUE,
             ),
             MetricInfo(
@@ -755,14 +817,15 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_queue_oldest_age_seconds",
                 _G,
-                "Age of the oldest open message, by its timestamp.",
-                "High with few messages: one fails again and again, or its worker hangs.",
+                "Age of a queue's oldest open message, by its timestamp.",
+                "If it is high although there are few messages, one message keeps failing or its"
+                " worker hangs.",
                 QUEUE,
             ),
             MetricInfo(
                 "streamlog_queue_paused",
                 _G,
-                "1 while a queue is paused, by its setting or its breaker.",
+                "1 while a queue is paused by its setting or by its circuit breaker.",
                 "`streamlog queue describe` says why.",
                 QUEUE,
             ),
@@ -770,35 +833,37 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_queue_acknowledged_total",
                 _C,
                 "Messages that workers acknowledged.",
-                "Stands still while messages are ready: no worker runs.",
+                "If it stays flat while messages are ready, no worker is running.",
                 QUEUE,
             ),
             MetricInfo(
                 "streamlog_queue_redeliveries_total",
                 _C,
-                "Deliveries that were not a message's first.",
-                "Rises: handlers fail, or take longer than lease.ms.",
+                "Deliveries of messages that had been delivered before.",
+                "If it grows, handlers are failing or take longer than lease.ms.",
                 QUEUE,
             ),
             MetricInfo(
                 "streamlog_queue_dead_letters_total",
                 _C,
                 "Messages that were stored as dead letters.",
-                "Rises: `streamlog queue dlq list` shows their errors.",
+                "If it grows, `streamlog queue dlq list` shows their errors.",
                 QUEUE,
             ),
             MetricInfo(
                 "streamlog_queue_expired_total",
                 _C,
-                "Messages that were skipped because they had expired. Those that became dead letters count there.",
-                "Rises: add workers.",
+                "Messages that were skipped because they had expired. Expired messages that"
+                " became dead letters count as dead letters instead.",
+                "If it grows, add workers.",
                 QUEUE,
             ),
             MetricInfo(
                 "streamlog_queue_deleted_total",
                 _C,
-                "Offsets that a topic deleted before the queue was done with them.",
-                "Rises: work is lost. Raise the topic's retention.ms, or add workers.",
+                "Offsets that were deleted from a topic before the queue had finished with them.",
+                "If it grows, messages are being lost. Raise the topic's retention.ms, or add"
+                " workers.",
                 QUEUE,
             ),
         ),
@@ -809,59 +874,64 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_metadata_applied_offset",
                 _G,
-                "The node's view of topics and nodes holds the metadata up to here.",
-                "Lower than on other nodes for long: the node does not hear the metadata's leader.",
+                "Offset up to which this node has applied the metadata log.",
+                "If it stays lower than on other nodes, this node is not receiving from the"
+                " metadata leader.",
             ),
             MetricInfo(
                 "streamlog_metadata_commit_offset",
                 _G,
-                "Up to here the metadata is known to be committed.",
-                "Above the applied offset for long: the node can not apply it; read its log.",
+                "Offset up to which this node knows the metadata log to be committed.",
+                "If it stays above the applied offset, the node cannot apply the metadata. Read"
+                " the node's log.",
             ),
             MetricInfo(
                 "streamlog_metadata_term",
                 _G,
-                "Term of the metadata: grows with each change of its leader.",
-                "Grows without failures: see streamlog_elections_started_total.",
+                "Raft term of the metadata, which grows with each change of its leader.",
+                "If it grows although no node failed, see streamlog_elections_started_total.",
             ),
             MetricInfo(
                 "streamlog_metadata_leader",
                 _G,
                 "1 on the node that leads the metadata.",
-                "The sum over all nodes is 1; 0 for long: a majority of controllers is down.",
+                "The sum over all nodes should be 1. If it stays 0, a majority of the controllers"
+                " is down.",
             ),
             MetricInfo(
                 "streamlog_cluster_nodes",
                 _G,
-                "Registered nodes, this one included.",
-                "Differs between nodes for long: see streamlog_metadata_applied_offset.",
+                "Registered nodes, including this one.",
+                "If nodes keep reporting different values, see streamlog_metadata_applied_offset.",
             ),
             MetricInfo(
                 "streamlog_cluster_live_nodes",
                 _G,
-                "Nodes that were heard of within the failure detection time, this one included.",
-                "Below streamlog_cluster_nodes: nodes are down or cut off.",
+                "Nodes that this node has had contact with within the failure detection time,"
+                " including itself.",
+                "If it is below streamlog_cluster_nodes, some nodes are down or unreachable.",
             ),
             MetricInfo(
                 "streamlog_cluster_node_conditions",
                 _G,
-                "Registered nodes by what operators want of them: active, maintenance, draining.",
-                "maintenance or draining for days: somebody forgot a node; see"
+                "Registered nodes, by the condition that operators set: active, maintenance or"
+                " draining.",
+                "A node that is in maintenance or draining for days may have been forgotten. See"
                 " `streamlog node list`.",
                 ("condition",),
             ),
             MetricInfo(
                 "streamlog_cluster_moving_partitions",
                 _G,
-                "Partitions of the cluster that are on their way to other nodes.",
-                "Does not fall: `streamlog partition moves` says how far each is, and whether it"
-                " has a leader.",
+                "Partitions in the cluster that are being moved to other nodes.",
+                "If it does not decrease, `streamlog partition moves` shows each move's progress"
+                " and whether the partition has a leader.",
             ),
             MetricInfo(
                 "streamlog_cluster_topics",
                 _G,
                 "Topics that this node knows.",
-                "Differs between nodes for long: see streamlog_metadata_applied_offset.",
+                "If nodes keep reporting different values, see streamlog_metadata_applied_offset.",
             ),
         ),
     ),

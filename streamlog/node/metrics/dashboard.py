@@ -57,7 +57,7 @@ FIGURES: Final = (
     ),
     Panel("Under-replicated", "sum(streamlog_partitions_under_replicated)", is_trouble=True),
     Panel("Partitions", 'sum(streamlog_partitions{state="led"})'),
-    Panel("Least free disk", "min(streamlog_disk_free_bytes)", unit="bytes"),
+    Panel("Lowest free disk space", "min(streamlog_disk_free_bytes)", unit="bytes"),
 )
 FIRING: Final = Panel(
     "Alerts", 'max by (alertname) (ALERTS{alertstate="firing"})', "{{alertname}}", is_trouble=True
@@ -104,7 +104,7 @@ GRAPHS: Final = {
         ),
     ),
     "Nodes": (
-        Panel("CPU, of one core", _rate("process_cpu_seconds_total"), unit="percentunit"),
+        Panel("CPU, share of one core", _rate("process_cpu_seconds_total"), unit="percentunit"),
         Panel("Memory", "process_resident_memory_bytes", unit="bytes"),
         Panel("Event loop lag, p99", _p99("streamlog_event_loop_lag_seconds_bucket"), unit="s"),
         Panel("Connections", "streamlog_connections_open"),
@@ -138,7 +138,7 @@ def dashboard() -> dict[str, Any]:
 
     for panel in FIGURES:
         place(_stat(panel, "value"), COLUMNS // len(FIGURES), 3)
-    place(_stat(FIRING, "name", noValue="No alert fires"), COLUMNS, 3)
+    place(_stat(FIRING, "name", noValue="No alerts are firing"), COLUMNS, 3)
     for title, graphs in GRAPHS.items():
         place({"type": "row", "title": title, "collapsed": False}, COLUMNS, 1)
         for panel in graphs:

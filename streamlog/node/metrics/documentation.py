@@ -14,17 +14,21 @@ from streamlog.node.metrics.catalog import SECTIONS, MetricInfo
 
 _HEAD = """# Metrics
 
-Generated from `streamlog/node/metrics/catalog.py`; a test fails when it is stale.
+A node that has the setting `operations.bind` serves its metrics at `GET /metrics`, in the Prometheus
+text format. The same address serves `/healthz` and `/readyz` (see [Monitoring](../operators/monitoring.md)).
 
-A node with the setting `operations.bind` answers `GET /metrics` in Prometheus' text form, next to
-`/healthz` and `/readyz` ([Monitoring](../operators/monitoring.md)). Counters begin at zero with the process.
-Labels name topics, nodes of the cluster, methods, [reasons](errors.md), kinds of work, queues and consumer
-groups (a bounded number of series, told by the node that coordinates them); never clients.
-Histograms have a `_bucket`, a `_sum` and a `_count`, summaries the last two.
+Counters start at zero when the process starts, except for those of queues. A histogram has the series
+`_bucket`, `_sum` and `_count`, and a summary has `_sum` and `_count`.
+
+Labels name topics, nodes, methods, [error reasons](errors.md), kinds of work, queues and consumer
+groups. They never name clients. Each queue and consumer group is reported by the node that
+coordinates it, and the number of their series is limited.
+
+This page is generated from the metrics' definitions.
 """
 
 _PROCESS = """## Process
-From the operating system, as every program tells them that uses `prometheus_client`.
+These are the standard process metrics of `prometheus_client`, which come from the operating system.
 """
 
 

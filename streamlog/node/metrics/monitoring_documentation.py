@@ -15,18 +15,18 @@ from streamlog.node.metrics.dashboard import dashboard
 _LABEL = re.compile(r"\{(\w+)\}")
 
 _HEAD = """# Alerts and dashboard
-Generated from `streamlog/node/metrics/alerts.py`; a test fails when it is stale. Each rule is tested by `promtool` with samples that fire and samples that do not.
+streamlog comes with alerting rules for Prometheus and a dashboard for Grafana. This page is generated from the rules' definitions.
 
 ## Set up
-1. Give each node an [`operations.bind`](../operators/monitoring.md#health-checks-and-metrics-over-http) that Prometheus reaches.
+1. Give each node an [`operations.bind`](../operators/monitoring.md#health-checks-and-metrics-over-http) address that Prometheus can reach.
 2. Scrape each cluster as a job of its own, with "streamlog" in its name, and load [alerts.yaml](../../deploy/monitoring/alerts.yaml).
    [prometheus.yaml](../../deploy/monitoring/prometheus.yaml) does both for `streamlog dev --nodes 3`:
    `prometheus --config.file deploy/monitoring/prometheus.yaml --web.listen-address 127.0.0.1:9090`.
-3. In Alertmanager, route by the label `severity`: wake somebody for `critical`; `warning` can wait for the next working day.
-4. In Grafana, import [dashboard.json](../../deploy/monitoring/dashboard.json): health, firing alerts, traffic, groups, queues, replication, storage and nodes.
+3. In Alertmanager, route by the label `severity`. Page someone for `critical`. A `warning` can wait for the next working day.
+4. In Grafana, import [dashboard.json](../../deploy/monitoring/dashboard.json). It shows health, firing alerts, traffic, consumer groups, queues, replication, storage and nodes.
 
-Thresholds suit most clusters; change them in your copy. How much lag is too much only you know, so add a rule such as
-`streamlog_group_longest_lag_seconds{group="billing"} > 300`. Rules see the groups, partitions and queues that [metrics](metrics.md#consumer-groups) name: 500 of each on a node.
+The thresholds suit most clusters, and you can change them in your copy. Acceptable lag depends on your application, so add your own rule, such as
+`streamlog_group_longest_lag_seconds{group="billing"} > 300`. Each node reports [metrics](metrics.md#consumer-groups) for at most 500 consumer groups, 500 of their partitions and 500 queues, and rules see only those.
 """
 
 
@@ -40,7 +40,7 @@ def files() -> dict[str, str]:
 
 
 def _rules() -> str:
-    lines = ["# Alerting rules for Prometheus. Generated: change a copy.", "groups:"]
+    lines = ["# Alerting rules for Prometheus. This file is generated, so edit a copy.", "groups:"]
     for severity, alerts in ALERTS.items():
         lines += [f"  - name: streamlog-{severity}", "    rules:"]
         for alert in alerts:
@@ -64,7 +64,7 @@ def _quoted(text: str) -> str:
 def _page() -> str:
     lines = [_HEAD]
     for severity, alerts in ALERTS.items():
-        lines += [f"## {severity.title()}", "| alert | it means | what to do | when |"]
+        lines += [f"## {severity.title()}", "| alert | meaning | what to do | condition |"]
         lines += ["|---|---|---|---|", *map(_row, alerts), ""]
     return "\n".join(lines)
 

@@ -1,1 +1,12 @@
-"""Who calls a node, and whether it may: logins, ACLs, quotas and the audit log (docs/explanation/security-model.md)."""
+"""Authenticates and authorizes the callers of a node, applies quotas, and writes the audit log.
+
+- `access` connects and starts the parts, and `ports` declares what they need from outside.
+- `control` wraps each gRPC service in the checks.
+- `session` applies the same checks to a Kafka connection, which logs in only once.
+- `login` verifies passwords, and `authenticator` verifies tokens, keys and certificates.
+- `permit` checks one call against the ACLs.
+- `quotas` keeps the rate limits, and `stream_throttle` applies them to a stream.
+- `audit` records logins, refusals and changes.
+
+docs/explanation/security-model.md explains the design.
+"""

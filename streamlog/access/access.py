@@ -25,16 +25,16 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 ADMIN: Final = "admin"
-"""The first user, and its role."""
+"""The name of the first user and of its role."""
 EXPIRY_CHECK_MS: Final = 1_000
-"""So long a stream may outlive its JWT or API key."""
+"""The longest time that a stream can outlive its JWT or API key."""
 RETRY_MS: Final = 200
 
 _LOG = logging.getLogger(__name__)
 
 
 class Access:
-    """The parts, from the node's start to its stop."""
+    """Owns the parts of a node's access control and their background tasks."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Access:
         ports: AccessPorts,
         on_failure: Callable[[Exception], None],
     ) -> None:
-        """`on_failure` hears of a defect after which logins would not expire any more."""
+        """Connect the parts. `on_failure` is called if a bug stops a task such as login expiry."""
         config, view = settings.now, cluster.view
         self._cluster, self._ports, self._on_failure = cluster, ports, on_failure
         self._is_on = config.authentication != "off"
@@ -60,7 +60,7 @@ class Access:
         self.session = partial(Session, *parts)
 
     async def start(self) -> None:
-        """Returns when users can log in."""
+        """Start the background tasks, and return once users can log in."""
         if self._is_on:
             await self._cluster.caught_up.wait()
             self._tasks.start(run_rounds(self._expire, lambda: EXPIRY_CHECK_MS), "expiry of logins")
@@ -73,13 +73,16 @@ class Access:
         self._authenticator.ready = True
 
     async def stop(self) -> None:
-        """Nobody logs in any more."""
+        """Refuse further logins and flush the audit log."""
         self._authenticator.ready = False
         await self._tasks.stop()
         self.audit.flush()
 
     async def _create_admin(self) -> None:
-        """Only in a cluster that never had users: a restart must not bring back what was revoked."""
+        """Create the first user, but only in a cluster that has never had users.
+
+        A restart must not restore a user or a permission that was revoked.
+        """
         user = User(ADMIN, self._ports.admin_credentials)
         rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in ResourceType)
         command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *rights), only_first=True)

@@ -1,7 +1,8 @@
-"""What goes into the audit log: logins, refusals and changes. Refusals go to the node's log, too.
+"""Writes logins, refusals and changes to the audit log. Refusals also go to the node's log.
 
-Every change has its line. Of equal logins and refusals the first of a minute is written at once, and the
-number of the others at its end; so a caller can neither fill the disk nor hide what others do.
+Every change gets its own line. Identical logins and refusals are aggregated per minute: the first
+is written at once, and the number of repeats at the end of the minute. A caller therefore can
+neither fill the disk with them nor hide what others do.
 """
 
 from __future__ import annotations
@@ -21,23 +22,23 @@ from streamlog.model.redaction import REDACTED, is_secret_name, redacted_start
 
 JOIN_MS: Final = 60_000
 DISTINCT_MAX: Final = 1_000
-"""Events of one kind and principal in a minute; further ones are only counted."""
+"""The most distinct events per kind, principal and minute. Further ones are only counted."""
 TEXT_CHARACTERS_MAX: Final = 600
 ITEMS_MAX: Final = 1_000
-"""Of a list in a request."""
+"""The most items that are logged of a list or a map in a request."""
 
 _Fields = tuple[tuple[str, str], ...]
 _LOG = logging.getLogger(__name__)
 
 
 def address_of(call: Call) -> str:
-    """The caller's host, without the port."""
+    """Return the caller's host, without the port."""
     host, _, port = call.peer.rpartition(":")
     return host if port.isdigit() else call.peer
 
 
 class Audit:
-    """Of one node."""
+    """Formats and aggregates the audit events of a node, and passes them to `write`."""
 
     def __init__(
         self, node_id: int, clock: Clock, write: Callable[[Mapping[str, object]], None] | None
@@ -46,11 +47,11 @@ class Audit:
         self._repeats: dict[tuple[str, str], Counter[_Fields]] = {}
 
     def login(self, call: Call, principal: str, mechanism: str, key_id: str) -> None:
-        """A caller proved who it is."""
+        """Record a successful login."""
         self._joined("login", call, principal=principal, mechanism=mechanism, key_id=key_id)
 
     def refusal(self, event: str, call: Call, principal: str, reason: str) -> None:
-        """`reason` may say more than the caller is told."""
+        """Record a refusal. `reason` may contain details that the caller does not receive."""
         if self._joined(event, call, principal, method=call.method, reason=reason):
             _LOG.warning(
                 "access_refused",
@@ -63,7 +64,7 @@ class Audit:
             )
 
     def change(self, call: Call, request: Message | Mapping[str, object], outcome: str) -> None:
-        """A call that changes something has ended."""
+        """Record the outcome of a call that changes something, unless it was a dry run."""
         if self._sink is not None and not any(
             getattr(request, preview, False) for preview in ("validate_only", "dry_run")
         ):
@@ -71,7 +72,7 @@ class Audit:
             self._write("change", fields, request=_plain(request), outcome=outcome)
 
     def flush(self) -> None:
-        """A minute is over."""
+        """Write the counts of repeated events, and start a new interval."""
         repeats, self._repeats = self._repeats, {}
         for (event, _), counts in repeats.items():
             for fields, count in counts.items():
@@ -79,7 +80,7 @@ class Audit:
                     self._write(event, fields, repeated=count)
 
     def _joined(self, event: str, call: Call, principal: str, **values: str) -> bool:
-        """Whether it was written, not only counted."""
+        """Write the event, or only count it if it is a repeat. Return whether it was written."""
         fields = _fields(call, principal=principal, **values)
         counts = self._repeats.setdefault((event, principal), Counter())
         if fields in counts or len(counts) >= DISTINCT_MAX:

@@ -1,10 +1,11 @@
-"""Who makes a call: by its session token, API key, JWT or client certificate.
+"""Identifies a caller by its session token, API key, JWT or client certificate.
 
-A session token is "sls_MECHANISM:USER:EXPIRY:MAC". The MAC covers the user's stored key, so the token
-ends with the password; its key is in this process alone, so no disk or backup lets anybody make one
-(docs/adr/0029-logins-and-acls.md). Only JWTs are dear enough to be cached.
+A session token has the form "sls_MECHANISM:USER:EXPIRY:MAC". The MAC covers the user's stored key,
+so a change of password invalidates the token. The MAC's key exists only in this process, so a disk
+or a backup is not enough to forge a token (docs/adr/0029-logins-and-acls.md). Only JWTs are
+expensive enough to verify that they are cached.
 
-Invariant: `verify` judges by the metadata of this moment; nothing that it says is remembered.
+Invariant: `verify` uses the current metadata, and its result is never cached.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from streamlog.model.errors import Reason, StreamlogError
 
 SESSION: Final = "sls_"
 REMEMBERED_MAX: Final = 10_000
-"""JWTs that were verified, and connections whose login is in the audit log."""
+"""The most verified JWTs, and the most audited logins, that a node remembers."""
 REMEMBERED_CHARACTERS_MAX: Final = 16 << 20
 """The total length of the JWTs whose claims are remembered. One may list hundreds of roles."""
 _TOLD: Final = {
@@ -34,7 +35,7 @@ _TOLD: Final = {
     Reason.SESSION_EXPIRED: "the session has ended; log in again",
     Reason.AUTHENTICATION_UNAVAILABLE: "the node does not have the keys of the OpenID provider",
 }
-"""All that callers learn."""
+"""The only messages that refused callers receive. The details go to the logs."""
 
 KeyT = TypeVar("KeyT")
 ValueT = TypeVar("ValueT")
@@ -42,21 +43,21 @@ ValueT = TypeVar("ValueT")
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A user, and what it proved that with."""
+    """An authenticated user and the credential that it presented."""
 
     user: str
     mechanism: str
     proof: ScramCredential | ApiKey | Claims | None = None
-    """None: a client certificate."""
+    """The credential, or None for a client certificate."""
 
     @property
     def given_roles(self) -> tuple[str, ...]:
-        """By the OpenID provider."""
+        """The roles that the OpenID provider assigned."""
         return self.proof.roles if isinstance(self.proof, Claims) else ()
 
 
 class Authenticator:
-    """Of one node. Refusals are StreamlogError, and are audited here."""
+    """Verifies callers' credentials. It audits each refusal and raises it as StreamlogError."""
 
     def __init__(
         self, view: ClusterView, clock: Clock, random: Random, ports: AccessPorts, audit: Audit
@@ -68,10 +69,10 @@ class Authenticator:
         self._jwt_characters = 0
         self._audited: dict[tuple[str, str, str, str], None] = {}
         self.ready = False
-        """The view has all that was revoked while the node was down."""
+        """Whether the view includes all revocations made while the node was down."""
 
     def check_ready(self) -> None:
-        """Raises METADATA_UNAVAILABLE."""
+        """Raise METADATA_UNAVAILABLE unless the node can authenticate callers."""
         if not self.ready:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE,
@@ -80,7 +81,10 @@ class Authenticator:
             )
 
     async def identify(self, call: Call) -> Identity:
-        """A token goes before a certificate, and a wrong one is not made up for by it."""
+        """Authenticate the caller.
+
+        A token overrides a certificate. An invalid token is refused even with a valid certificate.
+        """
         if not has_credentials(call):
             raise self.refusal(call, "no credentials", told=Reason.AUTHENTICATION_REQUIRED)
         self.check_ready()
@@ -103,7 +107,7 @@ class Authenticator:
         return identity
 
     def verify(self, call: Call, identity: Identity) -> None:
-        """Raises unless it still holds."""
+        """Raise StreamlogError if the identity has expired or been revoked."""
         policy, user = self._view.policy, identity.user
         match identity.proof:
             case Claims() as claims:
@@ -125,7 +129,7 @@ class Authenticator:
                     raise self.refusal(call, f"the {key.key} has expired", user)
 
     def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
-        """As it is stored."""
+        """Return the user's stored credential for this mechanism, if there is one."""
         known = self._view.policy.users.get(user)
         for credential in known.credentials if known else ():
             if credential.mechanism == mechanism:
@@ -133,7 +137,7 @@ class Authenticator:
         return None
 
     def session_token(self, user: str, credential: ScramCredential, lifetime_ms: int) -> str:
-        """For a user that proved its password."""
+        """Issue a session token to a user whose password has been verified."""
         expiry_ms = int(self._clock.monotonic_ms()) + lifetime_ms
         text = f"{SESSION}{credential.mechanism}:{user}:{expiry_ms}"
         return f"{text}:{self._mac(text, credential)}"
@@ -141,7 +145,7 @@ class Authenticator:
     def refusal(
         self, call: Call, why: str, user: str = "", told: Reason = Reason.AUTHENTICATION_FAILED
     ) -> StreamlogError:
-        """The operator learns why, the caller does not."""
+        """Log the detailed reason `why`, and return a generic error for the caller."""
         self._audit.refusal("login_refused", call, user and USER + user, why)
         return StreamlogError(told, _TOLD[told])
 
@@ -200,7 +204,7 @@ class Authenticator:
 
 
 def has_credentials(call: Call) -> bool:
-    """The caller says that it is a user."""
+    """Return whether the call carries a token or a user's certificate."""
     return bool(call.authorization) or call.principal.kind is PrincipalKind.USER
 
 

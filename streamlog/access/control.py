@@ -1,12 +1,14 @@
-"""Puts a service under its rules: each call is authenticated, held to its quotas, authorized, and audited.
+"""Wraps a service so that its calls are authenticated, throttled, authorized and audited.
 
-| `authentication` | a node | a caller with credentials | one without |
+The setting `authentication` decides what each kind of caller may do:
+
+| `authentication` | another node | caller with credentials | caller without credentials |
 |---|---|---|---|
 | off | everything | everything | everything |
 | optional | everything | what its ACLs allow | everything |
-| required | everything | what its ACLs allow | methods for anybody |
+| required | everything | what its ACLs allow | only methods that need no login |
 
-Invariant: when the view shows a revocation, the streams that it concerns pass no further message.
+Invariant: once the view shows a revocation, the affected streams pass no further message.
 """
 
 from __future__ import annotations
@@ -45,12 +47,12 @@ from streamlog.model.settings.queue import RECEIVE_WAIT_MS_MAX
 from streamlog.v1.queue_service_pb2 import ReceiveRequest, ReceiveResponse
 
 STREAMS_PER_USER_MAX: Final = 9_000
-"""Fewer than a listener serves at a time, so that an administrator still gets in."""
+"""This is below a listener's limit on streams, so that an administrator can still connect."""
 RECEIVE: Final = "/streamlog.v1.QueueService/Receive"
 
 
 class AccessControl:
-    """Of one node."""
+    """Applies the access rules to a node's services, and ends the streams of revoked users."""
 
     def __init__(
         self,
@@ -68,7 +70,7 @@ class AccessControl:
         view.on_policy_changed(partial(self.check_streams, rights=True))
 
     def guarded(self, service: Service) -> Service:
-        """The same service under its rules; a method without one is a defect, and raises."""
+        """Return the service with its rules applied. Raises if a method has no rule."""
         rules = RULES.get(service.name, {})
         unary, streams = dict(service.unary), dict(service.streams)
         for name in (*unary, *streams):
@@ -83,7 +85,7 @@ class AccessControl:
         return replace(service, unary=unary, streams=streams, admit=admit)
 
     def check_streams(self, *, rights: bool = False) -> None:
-        """End those whose login does not hold any more, and with `rights` those that lost one."""
+        """End the streams whose login is no longer valid. With `rights`, also recheck the ACLs."""
         for stream in self._streams:
             if stream.refusal is None:
                 try:
@@ -107,7 +109,9 @@ class AccessControl:
             raise to_call_failed(error) from None
 
     async def _enter(self, rule: Rule, call: Call) -> tuple[Call, UserPermit]:
-        """The call as its handler gets it. Raises StreamlogError."""
+        """Authenticate the call, and return it with its principal and permit. Raises
+        StreamlogError.
+        """
         if isinstance(call.permit, UserPermit):  # It is part of a call of a `Session`.
             identity = call.permit.identity
             self._authenticator.verify(call, identity)
@@ -123,7 +127,7 @@ class AccessControl:
         return replace(call, principal=principal, authorization="", permit=permit), permit
 
     async def _take_turn(self, rule: Rule, call: Call, user: str, size_bytes: int) -> None:
-        """Wait briefly for the quotas of a unary call, as it came in. Raises QUOTA_EXCEEDED."""
+        """Wait briefly for the quotas. `call` is the call before `_enter`. Raises QUOTA_EXCEEDED."""
         quotas = self._quotas
         if call.method in KEEP_ALIVE_METHODS:
             return
@@ -162,13 +166,13 @@ class AccessControl:
                     request = poll.SerializeToString()
                 else:
                     await self._take_turn(rule, given, user, len(request))
-                self._authenticator.verify(given, permit.identity)  # Time has passed.
+                self._authenticator.verify(given, permit.identity)  # It may have expired.
             if rule.needs:
                 permit.check_request(_parsed(call, request))
             if not has_turn:
                 return ReceiveResponse().SerializeToString()
             response = await handler(call, request)
-            if rule.usage is Usage.FETCH:  # A long poll may outlast a login or a right.
+            if rule.usage is Usage.FETCH:  # A long poll may outlast a login or a permission.
                 self._authenticator.verify(call, permit.identity)
                 permit.check_again()
                 self._quotas.charge(user, Usage.FETCH, len(response))
@@ -186,7 +190,7 @@ class AccessControl:
                 self._quotas.charge(permit.identity.user, Usage.CALL, 1)
             elif self._quotas.apply_to(permit.identity.user):
                 await self._take_turn(rule, stream.call, permit.identity.user, 0)
-                self._authenticator.verify(stream.call, permit.identity)  # Time has passed.
+                self._authenticator.verify(stream.call, permit.identity)  # It may have expired.
         except StreamlogError as error:
             raise to_call_failed(error) from None
         user, counts = permit.identity.user, self._stream_counts
@@ -219,7 +223,7 @@ class AccessControl:
 
 
 class _UserStream:
-    """`replication.ports.ServerStream`: checked, throttled, and ended by a revocation."""
+    """A `ServerStream` that checks and throttles each message, and ends on a revocation."""
 
     def __init__(
         self, stream: ServerStream, call: Call, rule: Rule, permit: UserPermit, quotas: Quotas
@@ -229,7 +233,7 @@ class _UserStream:
         self._stream, self._rule = stream, rule
         self._throttle = StreamThrottle(stream, permit.identity.user, rule.usage, quotas)
         self._running = asyncio.timeout(None)
-        """Made to expire, which interrupts the handler wherever it waits."""
+        """`end` expires this timeout to interrupt the handler wherever it is waiting."""
 
     async def run(self, handler: StreamHandler) -> None:
         try:
@@ -283,6 +287,6 @@ def _parsed(call: Call, request: bytes) -> Message:
 
 @cache
 def request_class(method: str) -> type[Message]:
-    """Of "/package.Service/Method"."""
+    """Return the request type of a method that is named like "/package.Service/Method"."""
     found = descriptor_pool.Default().FindMethodByName(method[1:].replace("/", "."))
     return message_factory.GetMessageClass(found.input_type)

@@ -1,8 +1,8 @@
-"""Logins: those of the Login stream, and the steps that Kafka's SASL is made of.
+"""Implements the Login stream, and the login steps that Kafka's SASL also uses.
 
 An unknown user goes through the same steps as a known one, and gets the same answer after the same
-pause. A failed login keeps its place for that pause even when the caller hangs up, which bounds how
-fast an address can guess.
+pause. A failed login occupies its slot during that pause even if the caller disconnects. This
+limits how fast one address can guess passwords.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGINS_MAX: Final = 1_000
 LOGINS_PER_ADDRESS_MAX: Final = 20
-"""At a time."""
+"""The most concurrent logins from one address."""
 TIMEOUT_MS: Final = 5_000
 FAILURE_PAUSE_MS: Final = 100
 NONCE_BYTES: Final = 24
@@ -55,7 +55,7 @@ class Challenge:
 
 
 class Logins:
-    """Of one node. Refusals of the steps are StreamlogError, and are audited."""
+    """Runs the logins of a node. Each step audits a refusal and raises it as StreamlogError."""
 
     def __init__(
         self,
@@ -70,12 +70,13 @@ class Logins:
         self._authenticator, self._audit = authenticator, audit
         self._worker = worker
         self._deriving = asyncio.Lock()
-        """One password at a time: strangers must not occupy the worker."""
+        """Hashes one password at a time, so that unauthenticated callers cannot occupy the worker.
+        """
         self._open = Shares(LOGINS_MAX)
-        """Divided among addresses, because the user is not known until the login has succeeded."""
+        """The login slots. They are divided among addresses, because the user is not yet known."""
 
     async def serve(self, stream: ServerStream) -> None:
-        """The Login stream: SCRAM, and a session token for it. Raises CallFailed."""
+        """Serve a Login stream, which runs SCRAM and returns a session token. Raises CallFailed."""
         try:
             self._authenticator.check_ready()
             with self.limited(stream.call):
@@ -90,13 +91,13 @@ class Logins:
         await stream.send(response.SerializeToString())
 
     async def room_for(self, call: Call) -> None:
-        """Wait until `limited` takes it: for clients that can not be told to try again."""
+        """Wait for a free login slot, for clients whose protocol cannot ask them to retry."""
         while self._is_full(address_of(call)):
             await asyncio.sleep(FAILURE_PAUSE_MS / 1_000)
 
     @contextmanager
     def limited(self, call: Call) -> Iterator[None]:
-        """A place among the logins under way; every `by_…` needs one."""
+        """Occupy a login slot. Every `by_…` method must be called while one is held."""
         if self._is_full(address := address_of(call)):
             why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} an address, {LOGINS_MAX} in all"
             self._audit.refusal("login_refused", call, "", why)
@@ -110,7 +111,7 @@ class Logins:
             asyncio.get_running_loop().call_later(held_s, self._open.give, address)
 
     def challenge(self, call: Call, mechanism: str, client_first: bytes) -> Challenge:
-        """The first step of SCRAM."""
+        """Perform the first step of SCRAM."""
         try:
             scram = ScramServer(client_first)
         except ScramFailed as error:
@@ -122,7 +123,7 @@ class Logins:
     async def by_proof(
         self, call: Call, challenge: Challenge, client_final: bytes
     ) -> tuple[Identity, bytes]:
-        """The second step of SCRAM; with the server-final-message."""
+        """Perform the second step of SCRAM, and return the user and the server-final-message."""
         user, credential = challenge.scram.user, challenge.credential
         try:
             final = challenge.scram.final(client_final)
@@ -131,7 +132,7 @@ class Logins:
         return self._accepted(call, Identity(user, credential.mechanism, credential)), final
 
     async def by_password(self, call: Call, user: str, password: str) -> Identity:
-        """Of a client that sends the password itself."""
+        """Log in a client that sends the password itself, as with SASL PLAIN."""
         has_short = self._authenticator.credential_of(user, SHA_256) is not None
         stored = self._credential(user, SHA_256 if has_short else SHA_512)
         work = partial(derive, stored.mechanism, password, stored.salt, stored.iterations)
@@ -143,7 +144,7 @@ class Logins:
         return self._accepted(call, Identity(user, "PLAIN", stored))
 
     async def by_token(self, call: Call, token: str) -> Identity:
-        """Of a client that sends its token once, not with every call."""
+        """Log in a client that sends its token once instead of with every call."""
         return await self._authenticator.identify(replace(call, authorization=f"Bearer {token}"))
 
     def _is_full(self, address: str) -> bool:

@@ -1,7 +1,7 @@
-"""What one call of a user may do: its method's rule, applied to the resources that it names.
+"""Authorizes one call by applying its method's rule to the resources that the call names.
 
-Invariant: a decision is remembered only together with the policy that made it.
-Invariant: a refusal is the same whether a name exists or not, and tells no name for an id.
+Invariant: a cached decision is used only with the policy that produced it.
+Invariant: a refusal does not reveal whether a name exists, or which name an id has.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.redaction import redacted_start
 
 ALLOWED_MAX: Final = 10_000
-"""Resources that a call remembers."""
+"""The most allowed resources that one call caches."""
 NAME_CHARACTERS_MAX: Final = 255
 
 
 class UserPermit(Permit):
-    """Refusals are StreamlogError, and are audited here."""
+    """The permissions of one user's call. It audits each denial and raises it as StreamlogError."""
 
     def __init__(
         self, call: Call, identity: Identity, rule: Rule, view: ClusterView, audit: Audit
@@ -41,7 +41,8 @@ class UserPermit(Permit):
         self._principals: list[str] = []
         self._allowed: set[str | int] = set()
         self._needed: dict[Right, list[str | int]] = {}
-        """What the call named last; a stream goes on only while it has these rights."""
+        """The resources that the call named last. A stream ends if it loses a permission on them.
+        """
         self._changed: Callable[[], None] | None = None
 
     def allows(self, resource: str | int) -> bool:
@@ -62,14 +63,14 @@ class UserPermit(Permit):
         self._changed = changed
 
     def check_request(self, request: object) -> None:
-        """Raises unless the user has all that the rule needs for it."""
+        """Raise unless the user has every permission that the rule requires for this request."""
         for right in self._rule.needs:
             if resources := _resources(right, request):
                 self.check(right, resources)
                 self._needed[right] = resources
 
     def check_again(self) -> None:
-        """The policy has changed. Raises when the call must end."""
+        """Recheck the call against the current policy, and raise if it must end."""
         for right, resources in self._needed.items():
             self.check(right, resources)
         if self._changed is not None:
@@ -82,14 +83,14 @@ class UserPermit(Permit):
         return self._rule.each
 
     def check(self, right: Right, resources: Iterable[str | int]) -> None:
-        """Raise PERMISSION_DENIED unless the user has the right on each of the resources."""
+        """Raise PERMISSION_DENIED unless the user has the permission on each of the resources."""
         state = self._view.state
         for resource in resources:
             if (name := self._name_of(resource)) is not None:
                 if not self._has(right, name):
                     raise self._denial(right, resource)
             elif state is None or int(resource) >= state.next_topic_id:
-                # The handler might know it a moment later. Of a deleted one it says so itself.
+                # The handler might learn the id a moment later. It reports deleted ids itself.
                 raise StreamlogError(
                     Reason.METADATA_UNAVAILABLE,
                     f"this node knows no topic with the id {resource} yet",
@@ -134,7 +135,7 @@ class UserPermit(Permit):
 
 
 def _resources(right: Right, request: object) -> list[str | int]:
-    """That the request names for this right, each once."""
+    """Return the distinct resources of the request that need this permission."""
     if not right.field:
         return [ANY]
     values: list[Any] = [request]
@@ -152,7 +153,7 @@ def _resources(right: Right, request: object) -> list[str | int]:
 
 
 def _values(message: Any, name: str) -> Iterable[Any]:
-    if (value := getattr(message, name)) is None:  # Kafka's null is judged as an empty name.
+    if (value := getattr(message, name)) is None:  # Kafka's null is checked as an empty name.
         value = ""
     if isinstance(value, Message):
         return (value,) if message.HasField(name) else ()

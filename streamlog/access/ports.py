@@ -1,4 +1,7 @@
-"""What access control needs of the world beyond the four ports; the real ones are in `streamlog/adapters`."""
+"""Declares the I/O that access control needs besides the four ports.
+
+`streamlog.adapters` has the real implementations.
+"""
 
 from __future__ import annotations
 
@@ -10,36 +13,36 @@ from streamlog.model.access.scram import ScramCredential
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """What a verified JWT says."""
+    """The claims of a verified JWT."""
 
     user: str
-    """As the provider names it."""
+    """The user's name at the provider."""
     roles: tuple[str, ...]
     expires_at_ms: int
-    """Unix milliseconds, the leeway included."""
+    """The expiry time in Unix milliseconds, including the leeway."""
     is_trusted: Callable[[], bool]
-    """The provider still publishes the key that signed it. Asked at every call."""
+    """Returns whether the provider still publishes the signing key. Every call checks this."""
 
 
 class TokenRefused(Exception):
-    """A token proves nothing. The text is for the operator, and holds no part of the token."""
+    """The token is invalid. The message is for operators and contains no part of the token."""
 
 
 class TokenExpired(TokenRefused):
-    """It was good once: its client should get another one."""
+    """The token has expired, so its client should get a new one."""
 
 
 class KeysUnavailable(Exception):
-    """The provider's keys are not known, so no token can be judged."""
+    """The provider's keys are unknown, so no token can be verified."""
 
 
 @dataclass(frozen=True, slots=True)
 class AccessPorts:
-    """Each is left out where the node's settings do not ask for it."""
+    """The external parts of access control. Each is absent unless the settings enable it."""
 
     audit: Callable[[Mapping[str, object]], None] | None = None
-    """Takes an event that JSON can say; never blocks or raises."""
+    """Writes an event that is serializable as JSON. It never blocks or raises."""
     verify_jwt: Callable[[str, int], Awaitable[Claims]] | None = None
-    """Of a token and the time in Unix milliseconds. Raises TokenRefused, KeysUnavailable."""
+    """Verifies a token at a time in Unix milliseconds. Raises TokenRefused or KeysUnavailable."""
     admin_credentials: tuple[ScramCredential, ...] = ()
-    """Of the password in admin.password.file."""
+    """The credentials derived from the password in admin.password.file."""

@@ -1,8 +1,9 @@
-"""Quotas: a token bucket for each user and rate, shared by all its calls at this node.
+"""Enforces quotas with one token bucket per user and rate, shared by the user's calls on a node.
 
-A bucket holds one second of its rate. A caller waits until the debt that it found is paid off, and then
-takes what it needs, however much. So no message is too large for a quota, and a wait that is given up
-costs nothing. Debt that is made later does not lengthen a wait, so no connection starves.
+A bucket holds one second of its rate. A caller waits until the debt that existed at its arrival is
+paid off. It then takes what it needs, however much that is. No message is therefore too large for a
+quota, and an abandoned wait costs nothing. Later debt does not lengthen a wait, so no connection
+starves.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 
 CALL_WAIT_MS: Final = 1_000
-"""A call that would wait longer is refused; messages of streams wait as long as it takes."""
+"""A call that would wait longer is refused. Messages on streams wait without a limit."""
 LOOK_MS: Final = 250
 """How often a caller that waits checks whether the quota was changed."""
 KEEP_ALIVE_METHODS: Final = frozenset(
@@ -66,7 +67,7 @@ class _Bucket:
 
 
 class Place:
-    """A place in the line for a quota. Its turn comes when the debt before it is paid off."""
+    """A position in the line for a quota. Its turn comes when the earlier debt is paid off."""
 
     def __init__(self, bucket: _Bucket, rate: Callable[[], int], clock: Clock) -> None:
         self._bucket, self._rate, self._clock = bucket, rate, clock
@@ -91,14 +92,14 @@ class Quotas:
         self._view, self._clock = view, clock
         self._buckets: dict[tuple[str, Usage], _Bucket] = {}
         self.throttled_ms: Counter[Usage] = Counter()
-        """For how long users were held back."""
+        """The total time for which users were throttled."""
 
     def apply_to(self, user: str) -> bool:
-        """The user has a quota."""
+        """Return whether the user has a quota."""
         return self._view.policy.quota_of(user) is not None
 
     async def take(self, user: str, usage: Usage, amount: int) -> None:
-        """Wait for the user's turn."""
+        """Wait for the user's turn, and then take the amount."""
         if not self.rate(user, usage):
             return
         bucket = self._bucket(user, usage)
@@ -145,14 +146,14 @@ class Quotas:
         return Place(self._bucket(user, usage), rate, self._clock)
 
     def charge(self, user: str, usage: Usage, amount: int) -> None:
-        """For what must not wait any more; the user's next call does."""
+        """Take the amount without waiting. The user's next call waits for any debt."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
             bucket.fill(rate, self._clock.monotonic_ms())
             bucket.charge(amount)
 
     def forget_idle(self) -> None:
-        """A full bucket is as good as none."""
+        """Remove the buckets that are full and unused, because a new bucket starts full anyway."""
         for key, bucket in list(self._buckets.items()):
             rate = self.rate(*key)
             is_full = not rate or bucket.fill(rate, self._clock.monotonic_ms()) >= rate
@@ -181,5 +182,5 @@ class UserQuotas:
         self.refusal = partial(quotas.refusal, user)
 
     def count_pause(self, usage: Usage, pause_ms: int) -> None:
-        """Add a pause that a client was told to the node's metrics."""
+        """Add a pause that a client was asked to make to the node's metrics."""
         self._throttled_ms[usage] += pause_ms

@@ -1,8 +1,8 @@
-"""A connection that logs in once and then makes many calls, as those of Kafka's clients do.
+"""Controls the access of a connection that logs in once for many calls, as Kafka clients do.
 
-It is held to the same table as single calls (`streamlog.access.control`).
+The table in `streamlog.access.control` applies here too.
 
-Invariant: the user of a session never changes, and its login is verified anew for every call.
+Invariant: a session's user never changes, and its login is verified again for every call.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from streamlog.model.access.rules import Rule
 
 
 class Session:
-    """Refusals are StreamlogError, and are audited."""
+    """The login state of one connection. Refusals are audited and raised as StreamlogError."""
 
     def __init__(
         self,
@@ -36,11 +36,11 @@ class Session:
         self._is_on, self._is_required = authentication != "off", authentication == "required"
         self._identity: Identity | None = None
         self._calls: dict[str, Call] = {}
-        """The last one of each method: its permit remembers decisions."""
+        """The last call of each method, which is reused because its permit caches decisions."""
 
     @property
     def must_log_in(self) -> bool:
-        """It has neither logged in nor a certificate, and is served only with one of them."""
+        """Whether authentication is required and the connection has no login or certificate."""
         return self._is_required and not self._identity and not has_credentials(self._connection)
 
     @property
@@ -49,7 +49,7 @@ class Session:
         return self._identity.user if self._identity else ""
 
     def logged_in(self, call: Call, identity: Identity) -> None:
-        """For the first time, or again. A login goes before a certificate that was not used yet."""
+        """Record a login or a reauthentication. A login overrides a certificate not yet used."""
         if self._identity is not None and self._identity.user != identity.user:
             why = f"the connection is one of {self._identity.user}"
             raise self._authenticator.refusal(call, why, identity.user)
@@ -57,20 +57,20 @@ class Session:
             self._identity, self._calls = identity, {}
 
     async def admit(self, method: str) -> None:
-        """Before a call for users is read: who has not logged in is known by its certificate."""
+        """Authenticate by certificate if there was no login. Call this before reading a request."""
         may_have_user = self._is_required or (self._is_on and has_credentials(self._connection))
         if self._identity is None and may_have_user:
             call = replace(self._connection, method=method)
             self.logged_in(call, await self._authenticator.identify(call))
 
     def verify(self) -> None:
-        """Raises when the login has expired or was revoked."""
+        """Raise StreamlogError if the login has expired or been revoked."""
         if self._identity is not None:
             self._authenticator.verify(self._connection, self._identity)
 
     @property
     def has_quota(self) -> bool:
-        """The connection has a user, and that user has a quota at the moment."""
+        """Whether the connection has a user who currently has a quota."""
         return self._identity is not None and self._quotas.apply_to(self._identity.user)
 
     def quotas(self) -> UserQuotas:
@@ -83,7 +83,7 @@ class Session:
         self._audit.change(call, request, outcome)
 
     def call(self, method: str, rule: Rule, client_id: str) -> Call:
-        """As the handler gets it."""
+        """Return the `Call` for a handler, with the user's principal and permit."""
         call = self._calls.get(method)
         if call is None or call.client_id != client_id:
             call = replace(self._connection, method=method, client_id=client_id)

@@ -1,7 +1,7 @@
-"""Holds one gRPC stream to its user's quotas.
+"""Applies a user's quotas to one gRPC stream.
 
-A producer cannot tell a node that holds it back from a node that is dead. So a Produce stream that asks
-for it (`report_throttling`) is told how long it was held, and its client extends its timeouts.
+A producer cannot distinguish a node that throttles it from a dead node. If a Produce stream sets
+`report_throttling`, the node therefore reports each delay, and the client extends its timeouts.
 """
 
 from __future__ import annotations

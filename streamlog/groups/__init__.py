@@ -1,22 +1,21 @@
-"""Consumer groups on a node: runs the pure coordinators of `consumer_groups` on real partitions.
+"""Runs consumer groups on a node, by applying the rules of `consumer_groups` to real partitions.
 
-| module | does |
-|---|---|
-| `machine` | the coordinator as a state machine of `replication.runtime` |
-| `catalogs` | the topics of the cluster, as coordinators are told them |
-| `sessions` | what waits to be sent to one connected member |
-| `counters` | what coordinators count |
-| `findings` | what somebody should look at in a group |
-| `leading` | what a leader knows beside the log: timers, streams, topics to look at |
-| `coordinator` | the groups of one partition of `__consumer_offsets`: what is asked of them |
-| `classic`, `classic_waits` | requests of members of classic groups, and what they wait on |
-| `groups` | all coordinators of a node |
-| `survey` | how the groups of a node are, for metrics and alarms |
+- `service` and `membership` implement GroupService, and `codec` converts its messages with the
+  generated `group_mapping`.
+- `groups` manages the node's coordinators.
+- `coordinator` answers for the groups of one partition of `__consumer_offsets`.
+- `machine` adapts the rules to the state machine interface of `replication.runtime`.
+- `leading` holds a leader's timers and streams, which are not replicated.
+- `sessions` buffers what is sent to one member, and `held` keeps the records that it reports.
+- `classic` and `classic_waits` serve members that use Kafka's classic protocol.
+- `catalogs` gives the coordinators the cluster's topics.
+- `findings` detects stalled members, unowned partitions and missing topics.
+- `watch` periodically combines a `survey` with the `lag`, for the metrics and the `alarms`.
+- `counters` counts commits and rebalances.
 
-It knows no wire format and no status codes: those are the broker's. It raises GroupError (a
-refusal by the rules of groups), errors of replication, and StreamlogError for what is the node's.
+The coordinators know no wire format. They raise GroupError when the rules refuse a request, and
+otherwise errors of replication or StreamlogError.
 
-What is pushed to members follows from what was applied, not from answers to commands: a command
-whose caller went away, or whose answer got lost, is told to the others all the same, in the order
-of the log.
+Updates to members are derived from applied records, not from the responses to commands. The other
+members therefore learn of a change in log order, even if its caller has disconnected.
 """

@@ -1,6 +1,6 @@
-"""Says once when something about a group begins to be wrong, and once when it is over.
+"""Logs one event when a problem in a consumer group begins, and one when it ends.
 
-Invariant: at most EVENTS_MAX begin in one round; the others are told in a later one, if they last.
+Invariant: a round raises at most EVENTS_MAX alarms. Later rounds raise the rest if they persist.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ _log = logging.getLogger(__name__)
 
 
 class GroupAlarms:
-    """Remembers what was told."""
+    """Remembers the active alarms, so that each is logged only once."""
 
     def __init__(self, name_of: Callable[[TopicPartition], str]) -> None:
-        """`name_of` names a partition for people."""
+        """`name_of` returns a partition's name for the log."""
         self._name_of = name_of
         self._stalled: dict[tuple[GroupName, MemberId], None] = {}
         self._unowned: dict[GroupName, None] = {}
 
     def follow(self, survey: GroupSurvey) -> None:
-        """Things are like this now."""
+        """Log the alarms that have begun or ended since the previous survey."""
         self._over(survey)
         room = EVENTS_MAX
         for (group, member_id), for_ms in survey.stalled.items():

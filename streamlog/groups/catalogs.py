@@ -1,6 +1,6 @@
-"""The topics of the cluster, in the form that coordinators are told of them.
+"""Presents the cluster's topics to the coordinators as a `TopicCatalog`.
 
-Topics of the cluster's own are left out: no group reads them.
+Internal topics are omitted, because no consumer group reads them.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from streamlog.model.internal_topics import is_internal
 
 
 def same_topics(one: TopicCatalog, other: TopicCatalog) -> bool:
-    """Nothing changed in between, apart from the version."""
+    """Return whether the catalogs have the same topics, whatever their versions."""
     return one.by_name is other.by_name
 
 
 class Catalogs:
-    """Makes a catalog of the metadata that is applied here; another one only when topics changed."""
+    """Builds catalogs from the applied metadata, and reuses their contents until topics change."""
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
@@ -28,7 +28,7 @@ class Catalogs:
         self._catalog = TopicCatalog.of(0, ())
 
     def current(self) -> TopicCatalog:
-        """As of now; its version is the end of the metadata that is applied."""
+        """Return the current catalog. Its version is the applied offset of the metadata."""
         state = self._view.state
         version = int(self._view.metadata_offset)
         if state is None:
@@ -53,14 +53,14 @@ class Catalogs:
         return self._catalog
 
     def _serials(self, topic: Topic) -> Sequence[PartitionSerial]:
-        """Ids of the partitions' groups: given in order, never twice, and kept through moves."""
+        """Return the partitions' Raft group ids, which increase, are unique and survive moves."""
         known = self._catalog.serials.get(TopicId(topic.topic_id), ())
         if len(known) == len(topic.partitions):
             return known
         return tuple(PartitionSerial(partition.group_id) for partition in topic.partitions)
 
     async def changed(self, since: TopicCatalog) -> TopicCatalog:
-        """The catalog, as soon as its topics differ from those of `since`."""
+        """Wait until the topics differ from those of `since`, and return the new catalog."""
         while same_topics(catalog := self.current(), since):
             await self._view.changed()
         return catalog

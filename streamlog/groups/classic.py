@@ -1,6 +1,7 @@
-"""Requests of classic members at their coordinator. Each is a sign of life, for as long as it waits.
+"""Answers the requests of members that use Kafka's classic group protocol.
 
-Answers are made of the committed state. All raise as the coordinator's own calls do.
+A request keeps its member's session alive for as long as it waits. Answers come from the committed
+state. The functions raise the same errors as `GroupCoordinator`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from streamlog.groups.coordinator import GroupCoordinator
 
 
 async def join(at: GroupCoordinator, command: ClassicJoin) -> tuple[Group, MemberId]:
-    """The group once it has a generation with the member, and whom that replaced."""
+    """Wait for a generation that includes the member. Return the group and the replaced member."""
     caller = ClassicCaller(command.group, command.member.member_id, command.member.instance_id)
     _heard(at, caller)
     removed = cast("Changed", await at.execute(command)).removed
@@ -28,14 +29,14 @@ async def join(at: GroupCoordinator, command: ClassicJoin) -> tuple[Group, Membe
         member, group = classic_member(at.state, caller), at.state.groups[command.group]
         if classic_phase(group) is not ClassicPhase.JOINING:
             return group, removed[0] if removed else NOBODY
-        if member.awaited:  # Its generation was over before it could be told.
+        if member.awaited:  # Its generation ended before it was notified.
             await at.execute(replace(command, is_new=False))
         else:
             await _wait(at, caller, group)
 
 
 async def sync(at: GroupCoordinator, command: ClassicSync) -> Group:
-    """The group once it has the assignments of the member's generation."""
+    """Wait for the assignments of the member's generation, and return the group."""
     caller = command.caller
     _heard(at, caller)
     await at.execute(command)
@@ -45,13 +46,13 @@ async def sync(at: GroupCoordinator, command: ClassicSync) -> Group:
 
 
 async def heartbeat(at: GroupCoordinator, caller: ClassicCaller) -> None:
-    """Raises when the member has to join."""
+    """Renew the member's session. Raises if the member must join again."""
     _heard(at, caller)
     await at.read(lambda state: classic.heartbeat(state, caller))
 
 
 async def commit(at: GroupCoordinator, command: ClassicCommit) -> None:
-    """Committed when it returns."""
+    """Store the offsets, and return once they are committed."""
     _heard(at, command.caller)
     await at.execute(command)
 

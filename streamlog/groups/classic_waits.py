@@ -1,4 +1,4 @@
-"""What a leading coordinator keeps of classic groups beside the log. Its successor needs none of it."""
+"""Holds a leading coordinator's in-memory state for classic groups. A new leader starts empty."""
 
 from __future__ import annotations
 
@@ -18,40 +18,43 @@ from consumer_groups.records import (
 from consumer_groups.types import GroupName, MemberId
 
 PENDING_IDS_MAX: Final = 10_000
-"""Beyond it the oldest is forgotten; its client asks for another."""
+"""Above this limit, the oldest pending id is forgotten, and its client asks for another."""
 
 
 class ClassicWaits:
-    """Member ids that wait to be used (KIP-394), and requests that wait for their group."""
+    """Tracks issued member ids that are not used yet (KIP-394), and wakes waiting requests."""
 
     def __init__(self) -> None:
         self._pending: dict[tuple[GroupName, MemberId], bool] = {}
         self._changed: dict[GroupName, asyncio.Event] = {}
 
     def add_pending(self, name: GroupName, member_id: MemberId) -> None:
-        """A new member may join with this id."""
+        """Allow a new member to join with this id."""
         self._pending[name, member_id] = True
         if len(self._pending) > PENDING_IDS_MAX:
             del self._pending[next(iter(self._pending))]
 
     def take_pending(self, name: GroupName, member_id: MemberId) -> bool:
-        """True only once: a member that was expired must learn that it lost its partitions."""
+        """Consume a pending id, and return whether it was pending.
+
+        An id works only once, so that an expired member learns that it lost its partitions.
+        """
         return self._pending.pop((name, member_id), False)
 
     async def changed(self, name: GroupName, timeout_ms: float) -> None:
-        """Until the group has another phase or loses a member, or the time is over."""
+        """Wait until the group changes phase or loses a member, or until the timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1_000):
                 await self._changed.setdefault(name, asyncio.Event()).wait()
 
     def follow(self, records: Iterable[Record]) -> None:
-        """These were committed."""
+        """Wake the requests that these committed records affect."""
         for record in records:
             if record.group in self._changed and _ends_waits(record):
                 self._changed.pop(record.group).set()
 
     def end(self) -> None:
-        """This node leads no more."""
+        """Wake all requests, because this node is no longer the leader."""
         for event in self._changed.values():
             event.set()
 

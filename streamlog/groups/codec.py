@@ -1,4 +1,4 @@
-"""Consumer groups between the words of `consumer_groups` and those of the protocol."""
+"""Converts between the types of `consumer_groups` and the protobuf messages of GroupService."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ from streamlog.v1 import group_service_pb2 as pb
 SESSION_TIMEOUT_MS: Final = 45_000
 REBALANCE_TIMEOUT_MS: Final = 60_000
 HEARTBEATS_PER_SESSION: Final = 6
-"""So that several may get lost or be late."""
+"""The heartbeats per session timeout. Several can be lost or late before a member expires."""
 HEARTBEAT_INTERVAL_MS_MAX: Final = 5_000
 DESCRIBED_OFFSETS_MAX: Final = 20_000
 DESCRIBED_METADATA_BYTES_MAX: Final = 1 << 20
 
 
 def member_info(join: pb.MemberJoin, peer: str) -> MemberInfo:
-    """What a member says of itself; `peer` is where it calls from."""
+    """Build a member's description from its join request and its address, `peer`."""
     host = peer if peer.isprintable() else ascii(peer)
     return MemberInfo(
         MemberId(join.member_id),
@@ -53,17 +53,15 @@ def member_info(join: pb.MemberJoin, peer: str) -> MemberInfo:
 
 
 def heartbeat_interval_ms(session_timeout_ms: int) -> int:
-    """How often a member of such a session is to send heartbeats."""
+    """Return the heartbeat interval for a member with this session timeout."""
     return min(session_timeout_ms // HEARTBEATS_PER_SESSION, HEARTBEAT_INTERVAL_MS_MAX)
 
 
 def partitions_of(messages: Iterable[pb.GroupPartition]) -> list[TopicPartition]:
-    """From the wire."""
     return [topic_partition_from_proto(message) for message in messages]
 
 
 def offsets_of(messages: Iterable[pb.GroupOffset]) -> list[OffsetToCommit]:
-    """From the wire."""
     return [
         OffsetToCommit(
             TopicPartition(TopicId(message.topic_id), PartitionNumber(message.partition)),
@@ -76,19 +74,16 @@ def offsets_of(messages: Iterable[pb.GroupOffset]) -> list[OffsetToCommit]:
 
 
 def to_partitions(partitions: Iterable[TopicPartition]) -> list[pb.GroupPartition]:
-    """For the wire."""
     return [topic_partition_to_proto(partition) for partition in partitions]
 
 
 def to_offsets(commits: Iterable[tuple[TopicPartition, Commit]]) -> list[pb.GroupOffset]:
-    """For the wire, in their order."""
     return [to_offset(partition, commit) for partition, commit in commits]
 
 
 def to_offset(
     partition: TopicPartition, commit: Commit, *, metadata: bool = True
 ) -> pb.GroupOffset:
-    """For the wire."""
     return pb.GroupOffset(
         topic_id=partition.topic_id,
         partition=partition.partition,
@@ -102,7 +97,7 @@ def to_offset(
 def to_assignment(
     assignment: MemberAssignment, info: MemberInfo, names: Mapping[int, str]
 ) -> pb.MemberAssignment:
-    """For the wire; `names` are those of the group's topics, by id."""
+    """Encode an assignment. `names` maps the ids of the group's topics to their names."""
     message = pb.MemberAssignment(
         member_epoch=assignment.member_epoch,
         group_epoch=assignment.group_epoch,
@@ -123,7 +118,7 @@ def to_assignment(
 
 
 def to_description(group: GroupDescription) -> pb.DescribeGroupResponse:
-    """For the wire; who is connected, and who answers, is for the caller to add."""
+    """Encode a description. The caller adds the connection states and the coordinator."""
     counts = (
         len(group.members),
         group.epoch,
@@ -151,7 +146,7 @@ def to_description(group: GroupDescription) -> pb.DescribeGroupResponse:
 
 
 def _described_offsets(commits: Sequence[tuple[TopicPartition, Commit]]) -> list[pb.GroupOffset]:
-    """With their metadata as far as there is room in one message."""
+    """Encode the offsets, with their metadata until DESCRIBED_METADATA_BYTES_MAX is reached."""
     left = DESCRIBED_METADATA_BYTES_MAX
     found = []
     for partition, commit in commits:
@@ -161,7 +156,7 @@ def _described_offsets(commits: Sequence[tuple[TopicPartition, Commit]]) -> list
 
 
 def topic_ids_of(group: GroupDescription) -> list[int]:
-    """Topics that a description speaks of, ascending."""
+    """Return the sorted ids of the topics that the description mentions."""
     named = {view.topic_id: None for view in group.topics}
     for partition, _ in group.commits:
         named[partition.topic_id] = None

@@ -1,5 +1,6 @@
-"""The coordinator of the consumer groups of one partition of `__consumer_offsets`: what members,
-operators and metrics ask of it. How it follows its log and comes to lead: `streamlog.coordinators`.
+"""The coordinator of the consumer groups in one partition of `__consumer_offsets`.
+
+Its base class in `streamlog.coordinators` replays the log and handles changes of leader.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 LEAD_RETRY_MS: Final = 100
-"""Until a new leader asks again for what was committed before it."""
+"""How long a new leader waits before it asks again for the earlier commits."""
 
 Answer = TypeVar("Answer")
 
@@ -62,7 +63,10 @@ _log = logging.getLogger(__name__)
 
 
 class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
-    """The groups of one partition. Calls raise GroupError, and as those of every coordinator."""
+    """Answers members, operators and metrics for the consumer groups of one partition.
+
+    Its methods raise GroupError in addition to the errors of every `Coordinator`.
+    """
 
     def __init__(
         self,
@@ -81,7 +85,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     async def join(
         self, name: GroupName, info: MemberInfo, epoch: Epoch, user: str = ""
     ) -> MemberSession:
-        """A member joins, or comes back, with a new stream; its assignment is due on it.
+        """Add or reconnect a member, and return a new session that will send its assignment.
 
         If the group is new, `user` becomes its creator.
         """
@@ -92,7 +96,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return lead.connect(name, info.member_id)
 
     async def change(self, session: MemberSession, info: MemberInfo, epoch: Epoch) -> None:
-        """A member that has a stream changes what it says of itself."""
+        """Update the subscription and the settings of a connected member."""
         lead = self._of(session)
         lead.heard(session)
         await self._join(lead, session.group, info, epoch)
@@ -110,7 +114,10 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         self.refresh_if_changed(name, catalog)
 
     async def poll(self, command: Poll) -> Polled:
-        """The heartbeat of a member without a stream; it takes no instance id from one with."""
+        """Handle a heartbeat of a member that has no stream.
+
+        Such a member cannot take the instance id of a member that has one.
+        """
         lead, name = self.leading(), command.group
         with lead.joining(name, command.member) as held:
             response = await self._execute(replace(command, holder_connected=held))
@@ -119,7 +126,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return cast("Polled", response)
 
     def disconnected(self, session: MemberSession) -> None:
-        """The stream ended, for whatever reason."""
+        """End the session of a stream that has closed. The member stays in its group."""
         session.end(None)
         if self._lead is not None:
             self._lead.disconnected(session)
@@ -127,7 +134,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     async def heartbeat(
         self, session: MemberSession, epoch: Epoch, assigned_count: int, handled_count: int
     ) -> queries.Heartbeat:
-        """Confirm the member's session; an assignment that it has not seen becomes due."""
+        """Renew the member's session, and resend its assignment if the member's is outdated."""
         self._of(session).heard(session, handled_count)
         answer = await self.read(
             lambda state: queries.heartbeat(
@@ -141,7 +148,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     async def acknowledge(
         self, session: MemberSession, epoch: Epoch, revoked: Sequence[TopicPartition]
     ) -> None:
-        """The member gave up `revoked`; what it owns then becomes due."""
+        """Record that the member has released `revoked`, and send it its new assignment."""
         self._of(session).heard(session)
         await self._execute(
             AcknowledgeRevocation(session.group, session.member_id, epoch, tuple(revoked))
@@ -151,7 +158,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     async def commit(
         self, session: MemberSession, epoch: Epoch, offsets: Sequence[OffsetToCommit]
     ) -> None:
-        """The member commits; committed when it returns."""
+        """Store the member's offsets, and return once they are committed."""
         self._of(session).heard(session)
         await self._execute(
             CommitOffsets(
@@ -160,23 +167,23 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         )
 
     async def leave(self, session: MemberSession) -> None:
-        """The member goes for good; committed when it returns."""
+        """Remove the member from its group, and return once that is committed."""
         lead = self._of(session)
-        # It shall end as the member wants it, not as of a member that was removed.
+        # Disconnect first, so that the stream ends normally instead of with UNKNOWN_MEMBER.
         lead.disconnected(session)
         await self._execute(Leave(session.group, session.member_id, self._clock.wall_ms()))
 
     def assignment(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
-        """What the member owns by what is committed now, and what it said of itself."""
+        """Return the member's committed assignment and its description."""
         found = queries.assignment(self.state, session.group, session.member_id)
         return found, self.state.groups[session.group].members[session.member_id].info
 
     def topic_names(self, name: GroupName) -> dict[int, str]:
-        """Names of the topics that the group reads, by id."""
+        """Return the names of the topics that the group reads, by id."""
         group = self.state.groups.get(name)
         return {} if group is None else {v.topic_id: v.name for v in group.topics.values()}
 
-    # Everybody else.
+    # Calls from non-members.
 
     async def store(
         self, name: GroupName, offsets: Sequence[OffsetToCommit], user: str = ""
@@ -188,7 +195,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         self.refresh_if_changed(name, catalog)
 
     async def reset(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
-        """Set committed offsets; the group's epoch afterwards."""
+        """Set committed offsets, and return the group's resulting epoch."""
         catalog = self._catalogs.current()
         response = await self._execute(
             ResetOffsets(name, tuple(offsets), catalog, self._clock.wall_ms())
@@ -197,19 +204,22 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return cast("Changed", response).group_epoch
 
     async def delete_offsets(self, name: GroupName, partitions: Iterable[TopicPartition]) -> int:
-        """Delete committed offsets; returns how many."""
+        """Delete committed offsets, and return how many were deleted."""
         response = await self._execute(DeleteOffsets(name, tuple(partitions)))
         return cast("OffsetsRemoved", response).count
 
     async def delete_group(self, name: GroupName) -> int:
-        """Delete a group; returns how many committed offsets it had."""
+        """Delete a group, and return how many committed offsets it had."""
         return cast("OffsetsRemoved", await self._execute(DeleteGroup(name))).count
 
     async def committed_offsets(
         self, name: GroupName, partitions: Sequence[TopicPartition] | None
     ) -> tuple[dict[TopicPartition, Commit], tuple[TopicPartition, ...]]:
-        """What is committed of these partitions, or of all; and those of `partitions` that have none and are
-        to be read from the start. Nothing of a group that does not exist."""
+        """Return the commits of `partitions`, or of all partitions if it is None.
+
+        The second result lists those of `partitions` that have no commit and must be read from the
+        start. Both are empty if the group does not exist.
+        """
         catalog = self._catalogs.current()
         try:
             return await self.read(
@@ -224,15 +234,14 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             raise
 
     async def list_groups(self) -> tuple[queries.GroupListing, ...]:
-        """All groups, by name."""
+        """Return all groups, sorted by name."""
         return await self.read(queries.list_groups)
 
     async def describe(self, name: GroupName) -> queries.GroupDescription:
-        """All about a group."""
         return await self.read(lambda state: queries.describe(state, name))
 
     def is_connected(self, name: GroupName, member_id: MemberId) -> bool:
-        """The member has a stream here, or polls, as classic ones do."""
+        """Return whether the member has a stream here or polls, as Kafka's members do."""
         group = self.state.groups.get(name)
         member = group.members.get(member_id) if group is not None else None
         if member is not None and member.poller is not None:
@@ -242,8 +251,10 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return self._lead is not None and self._lead.is_connected(name, member_id)
 
     def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float]:
-        """Milliseconds since the member was heard of, and since it handled anything (0 while it
-        owns nothing); zeros for one that is not known here."""
+        """Return the milliseconds since the member's last contact and since its last progress.
+
+        The second is 0 while the member owns nothing. Both are 0 for an unknown member.
+        """
         found = self._lead.vitals(name, member_id) if self._lead is not None else None
         return found or (0.0, 0.0)
 
@@ -256,7 +267,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         session.held.report(held, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:
-        """What somebody should look at in the group; nothing while this node does not lead."""
+        """Return the group's problems, or none if this node is not the leader."""
         group = self.state.groups.get(name)
         if self._lead is None or group is None:
             return ()
@@ -269,8 +280,10 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     ) -> tuple[
         list[tuple[GroupName, MemberId, float]], list[tuple[GroupName, TopicPartition, float]]
     ]:
-        """Members that stand still and partitions that nobody owns for longer than the settings
-        allow, with how long, ms; none while this node does not lead."""
+        """Return the stalled members and unowned partitions that exceed the alarm settings.
+
+        Each comes with its duration in milliseconds. Only the leader returns any.
+        """
         now = self._settings.now
         if self._lead is None:
             return [], []
@@ -281,7 +294,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         )
 
     async def expire_offsets(self, retention_ms: int, now_ms: int) -> None:
-        """Delete what groups have committed that have been empty for so long."""
+        """Delete the offsets of groups that have been empty for `retention_ms`."""
         if self._lead is None:
             return
         due = [
@@ -298,14 +311,13 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
                 return  # Not the leader any more, or no majority: the next round is soon enough.
 
     def topics_changed(self) -> None:
-        """The metadata has other topics than before."""
+        """Update the affected groups after the cluster's topics have changed."""
         if self._lead is not None:
             self._lead.topics_changed()
 
-    # As every coordinator.
+    # Hooks of Coordinator.
 
     def begin(self) -> Leading:
-        """See Coordinator."""
         _log.info(
             "group_coordinator_leads",
             extra={
@@ -324,23 +336,20 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         )
 
     def follow(self, leading: Leading, records: Sequence[Record], state: CoordinatorState) -> None:
-        """See Coordinator."""
         leading.follow(dict.fromkeys(record.group for record in records), state)
         leading.classic.follow(records)
         self._counters.applied(records)
 
     def machine_failed(self, failure: StateMachineFailed) -> None:
-        """See Coordinator."""
         _log.error("group_coordinator_failed", extra={"reason": str(failure)})
 
     def task_failed(self, error: BaseException) -> None:
-        """See Coordinator."""
         _log.error("group_task_failed", exc_info=error)
 
-    # What the calls above share.
+    # Helpers.
 
     def _of(self, session: MemberSession) -> Leading:
-        """Raises what the session ended with, if it did."""
+        """Return the leader's state, or raise the error that ended the session."""
         if session.ended:
             raise session.reason or self.not_leader()
         return self.leading()
@@ -349,7 +358,9 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return cast("Response", await self.execute(command))
 
     def refresh_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
-        """Topics changed while a decision was made on the older ones, and the group may not have
-        been there when the others were told."""
+        """Refresh the group's topics if they changed while a command was using `catalog`.
+
+        The group may not have existed yet when the other groups were refreshed.
+        """
         if self._lead is not None and not same_topics(self._catalogs.current(), catalog):
             self._lead.refresh_soon(name)

@@ -1,4 +1,4 @@
-"""What the coordinators of a node count for operators: facts of the logs that they lead."""
+"""Counts the commits and rebalances of the coordinators that a node leads, for its metrics."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from consumer_groups.records import Cause, EpochBumped, OffsetsCommitted, Record
 
 
 class GroupCounters:
-    """Of one node, from its start, over all of its terms."""
+    """The totals since the node started, across all of its terms as a leader."""
 
     def __init__(self) -> None:
         self.commits = 0
-        """Commits that took effect, of members and of others, resets included."""
+        """The successful commits of members and non-members, including resets."""
         self.committed_positions = 0
         self.rebalances: dict[Cause, int] = dict.fromkeys(Cause, 0)
 
     def applied(self, records: Iterable[Record]) -> None:
-        """These were committed while this node led."""
+        """Count records that were committed while this node was the leader."""
         for record in records:
             if isinstance(record, OffsetsCommitted):
                 self.commits += 1

@@ -1,9 +1,8 @@
-"""What somebody should look at in a group: members that stand still, partitions that nobody reads.
+"""Detects problems in a consumer group, such as stalled members and unowned partitions.
 
-A finding is told, never acted on: a member that handles nothing may be at work on one long record,
-and whether that is too long only its operator knows (`groups.no.progress.ms` expires it). How long
-something lasts is counted from when this coordinator first saw it: a new leader knows of nothing
-before itself.
+A finding is only reported. A member without progress may be working on one slow record, and only
+its operator knows how long is too long. The setting `groups.no.progress.ms` expires such members.
+Durations start when this coordinator first saw the problem, so a new leader resets them.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from consumer_groups.deadlines import Deadlines
 from consumer_groups.types import NOBODY, MemberId, TopicPartition
 
 FINDINGS_MAX: Final = 1_000
-"""Of one group; the rest is more of the same."""
+"""The most findings that are reported for one group."""
 NO_PROGRESS: Final = "no_progress"
 PARTITION_UNOWNED: Final = "partition_unowned"
 TOPIC_MISSING: Final = "topic_missing"
@@ -26,7 +25,7 @@ TOPIC_MISSING: Final = "topic_missing"
 
 @dataclass(frozen=True, slots=True)
 class AlarmBounds:
-    """From when on something is a finding, milliseconds; 0: never."""
+    """How many milliseconds each problem must last to be reported. 0 disables the check."""
 
     no_progress_ms: int
     unowned_ms: int
@@ -34,21 +33,21 @@ class AlarmBounds:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Something about a group that does not look right."""
+    """A problem in a consumer group that an operator should look at."""
 
     kind: str
-    """One of the names above."""
+    """NO_PROGRESS, PARTITION_UNOWNED or TOPIC_MISSING."""
     for_ms: int = 0
     member_id: MemberId = NOBODY
     partition: TopicPartition | None = None
     detail: str = ""
-    """For people."""
+    """A description for operators."""
 
 
 def findings_of(
     group: Group, deadlines: Deadlines, now_ms: float, bounds: AlarmBounds
 ) -> tuple[Finding, ...]:
-    """Of one group, at most FINDINGS_MAX; `now_ms` is on the clock of the deadlines."""
+    """Return up to FINDINGS_MAX findings. `now_ms` must be on the clock of the deadlines."""
     return tuple(islice(_all(group, deadlines, now_ms, bounds), FINDINGS_MAX))
 
 

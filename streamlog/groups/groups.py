@@ -1,4 +1,4 @@
-"""All coordinators of consumer groups that a node has, and what they all are told now and then."""
+"""Manages the consumer group coordinators of a node."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from streamlog.model.internal_topics import CONSUMER_OFFSETS
 from streamlog.model.settings.live import LiveSettings
 
 EXPIRE_CHECK_MS: Final = 600_000
-"""How often to look for groups whose committed offsets were kept long enough."""
+"""The interval between checks for committed offsets whose retention has ended."""
 
 _log = logging.getLogger(__name__)
 
 
 class Groups(Coordinators[GroupCoordinator]):
-    """The group coordinators of a node."""
+    """Runs a node's group coordinators, notifies them of topic changes, and expires offsets."""
 
     def __init__(
         self,
@@ -48,13 +48,11 @@ class Groups(Coordinators[GroupCoordinator]):
         self.counters = GroupCounters()
 
     def make(self, group: ReplicatedGroup) -> GroupCoordinator:
-        """See Coordinators."""
         return GroupCoordinator(
             group, self._codec, self._clock, self.catalogs, self._settings, self.counters
         )
 
     async def start(self) -> None:
-        """See Coordinators."""
         await super().start()
         self._tasks.start(self._follow_topics(), "topics for groups")
         self._tasks.start(
@@ -62,7 +60,6 @@ class Groups(Coordinators[GroupCoordinator]):
         )
 
     def failed(self, error: BaseException) -> None:
-        """See Coordinators."""
         if isinstance(error, ReplicationError):
             _log.error("group_coordinator_failed", extra={"reason": str(error)})
         else:

@@ -1,8 +1,8 @@
-"""How far behind the groups of this node's coordinators are: asked of the leaders of the partitions.
+"""Measures the lag of consumer groups by asking the leaders of their partitions.
 
-A group that stands at the end of a partition costs its leader nothing but a comparison, one that is
-behind at most the read of one batch. Leaders that do not answer in time leave the lag of their
-partitions unknown until the next round; nothing is tried again before.
+A group at the end of a partition costs the leader only a comparison. A group that is behind costs
+at most the read of one batch. If a leader does not answer in time, the lag of its partitions stays
+unknown until the next round.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.v1 import log_service_pb2 as log
 
 QUERIES_AT_ONCE: Final = 100
-"""In one call; it keeps a leader's loop busy for some milliseconds at most."""
+"""The queries per call, which keep a leader's event loop busy for a few milliseconds at most."""
 POSITIONS_AT_ONCE: Final = 1_000
-"""After so many the loop does other work first."""
+"""The number of positions to process before yielding to the event loop."""
 NODES_AT_ONCE: Final = 8
 
 Place = tuple[int, int, int]
-"""Topic id, partition, offset."""
+"""A topic id, a partition number and an offset."""
 
 
 class Unread(NamedTuple):
@@ -37,17 +37,17 @@ class Unread(NamedTuple):
     records: int
     """Offsets from the oldest unread record to the committed end."""
     timestamp_ms: int | None
-    """Of the oldest unread record; None: there is none."""
+    """The timestamp of the oldest unread record, or None if there is none."""
 
 
 class GroupLagReader:
-    """Asks leaders, this node among them."""
+    """Asks partition leaders, including this node, what follows each committed offset."""
 
     def __init__(self, calls: LeaderCalls) -> None:
         self._calls = calls
 
     async def read(self, positions: Iterable[GroupPosition]) -> dict[Place, Unread]:
-        """What is unread behind these committed offsets; those that nobody answered for are left out."""
+        """Return what is unread after each position. Positions without an answer are omitted."""
         by_node: dict[NodeId, list[Place]] = {}
         asked: dict[Place, None] = {}
         for count, position in enumerate(positions, start=1):

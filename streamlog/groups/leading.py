@@ -1,9 +1,9 @@
-"""What the leader of a coordinator's partition knows beside the log, for the term in which it leads.
+"""Holds the state that a group coordinator keeps in memory for one term as the leader.
 
-A new leader knows nothing of its predecessor's: nobody is connected, everybody has a full session
-(counted from when it leads), every group's topics are looked at once.
+A new leader inherits none of it. No member is connected, every member gets a full session timeout,
+and every group's topics are checked once.
 
-Invariant: a member has at most one session here; the newest stream replaces the one before.
+Invariant: a member has at most one session here. A new stream replaces the previous one.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
 
 CONCURRENT: Final = 64
-"""Members that are expired, and groups that are told of topics, at a time."""
+"""The most member expiries, or refreshes of groups' topics, that run concurrently."""
 REFRESH_RETRY_MS: Final = 1_000
-"""Until a group whose topics could not be looked at is tried again."""
+"""The delay before a failed refresh of a group's topics is retried."""
 
 Execute = Callable[[Command], Awaitable[Response]]
 
@@ -51,7 +51,7 @@ _log = logging.getLogger(__name__)
 
 
 class Leading:
-    """Timers, streams and topics of one term."""
+    """Runs the timers, member sessions and topic refreshes of one term."""
 
     def __init__(
         self,
@@ -63,8 +63,11 @@ class Leading:
         catalogs: Catalogs,
         no_progress_ms: int,
     ) -> None:
-        """Everybody in `state` has a full session from now; `no_progress_ms` 0: nobody is expired
-        for want of progress. `execute` raises as the runtime does."""
+        """Give every member in `state` a full session timeout, starting now.
+
+        If `no_progress_ms` is 0, no member expires for lack of progress. `execute` raises the
+        errors of the state machine runtime.
+        """
         self._execute, self._now_state = execute, now_state
         self._clock, self._catalogs = clock, catalogs
         self._deadlines = Deadlines(state, clock.monotonic_ms(), no_progress_ms or None)
@@ -77,18 +80,18 @@ class Leading:
         self._refresh_due = asyncio.Event()
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
-        """What runs for as long as this node leads."""
+        """Return the coroutines that run for as long as this node leads."""
         return self.watch_deadlines(), self.watch_topics()
 
-    # What is applied.
+    # Applied records.
 
     def follow(self, names: Iterable[GroupName], state: CoordinatorState) -> None:
-        """These groups changed: start and stop timers, push assignments, end streams."""
+        """Update the timers, assignments and streams of groups that have changed."""
         now_ms = self._clock.monotonic_ms()
         for name in names:
             group = state.groups.get(name)
             if not self._deadlines.follow(name, group, now_ms):
-                continue  # A commit, say: it concerns no other member.
+                continue  # A change such as a commit affects no other member.
             for session in list(self._sessions.get(name, {}).values()):
                 self._follow_member(session, group)
         next_ms = self._deadlines.next_ms()
@@ -107,8 +110,7 @@ class Leading:
 
     @contextmanager
     def joining(self, name: GroupName, info: MemberInfo) -> Iterator[bool]:
-        """Around the decision of a Join: is the holder of the member's instance id connected, or
-        about to be?"""
+        """Wrap a join, and yield whether another connected or joining member has its instance id."""
         if not info.instance_id:
             yield False
             return
@@ -128,7 +130,7 @@ class Leading:
                 del self._joining[key]
 
     def connect(self, name: GroupName, member_id: MemberId) -> MemberSession:
-        """A stream of a member that has joined. Raises GroupError(UNKNOWN_MEMBER)."""
+        """Create the session of a member that has joined. Raises GroupError(UNKNOWN_MEMBER)."""
         group = self._now_state().groups.get(name)
         member = group.members.get(member_id) if group is not None else None
         if member is None:
@@ -148,7 +150,7 @@ class Leading:
         return session
 
     def disconnected(self, session: MemberSession) -> None:
-        """The stream is gone; the member's session runs from when it was last heard of."""
+        """Forget the stream. The member's session timeout continues from its last contact."""
         sessions = self._sessions.get(session.group)
         if sessions is None or sessions.get(session.member_id) is not session:
             return
@@ -157,7 +159,7 @@ class Leading:
             del self._sessions[session.group]
 
     def heard(self, session: MemberSession, handled_count: int | None = None) -> None:
-        """The member gave a sign of life, and maybe said how much it handled."""
+        """Renew the member's session, and record progress if `handled_count` has grown."""
         now_ms = self._clock.monotonic_ms()
         self._deadlines.heard(session.group, session.member_id, now_ms)
         if handled_count is not None and handled_count > session.handled_count:
@@ -165,17 +167,17 @@ class Leading:
             self._deadlines.progressed(session.group, session.member_id, now_ms)
 
     def polled(self, name: GroupName, member_id: MemberId) -> None:
-        """It counts as progress: Kafka's consumers leave by themselves when they make none."""
+        """Record contact and progress. Kafka's consumers leave by themselves when they stall."""
         now_ms = self._clock.monotonic_ms()
         self._deadlines.heard(name, member_id, now_ms)
         self._deadlines.progressed(name, member_id, now_ms)
 
     def is_connected(self, name: GroupName, member_id: MemberId | None) -> bool:
-        """The member has a stream here."""
+        """Return whether the member has a stream to this node."""
         return member_id is not None and member_id in self._sessions.get(name, {})
 
     def end(self, reason: Exception) -> None:
-        """End every stream: this node leads no more."""
+        """End every stream, because this node is no longer the leader."""
         for sessions in self._sessions.values():
             for session in sessions.values():
                 session.end(reason)
@@ -185,7 +187,7 @@ class Leading:
     # What operators ask.
 
     def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float] | None:
-        """See Deadlines.vitals."""
+        """Return the milliseconds since the member's last contact and since its last progress."""
         return self._deadlines.vitals(name, member_id, self._clock.monotonic_ms())
 
     def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
@@ -194,15 +196,15 @@ class Leading:
         return {} if session is None else session.held.durations_ms()
 
     def findings(self, group: Group, bounds: AlarmBounds) -> tuple[Finding, ...]:
-        """What somebody should look at in the group."""
+        """Return the group's current problems."""
         return findings_of(group, self._deadlines, self._clock.monotonic_ms(), bounds)
 
     def stalled(self, bound_ms: float) -> list[tuple[GroupName, MemberId, float]]:
-        """See Deadlines.stalled."""
+        """Return the members that have made no progress for `bound_ms`, with the durations."""
         return self._deadlines.stalled(self._clock.monotonic_ms(), bound_ms)
 
     def unowned(self, bound_ms: float) -> list[tuple[GroupName, TopicPartition, float]]:
-        """See Deadlines.unowned."""
+        """Return the partitions that have had no owner for `bound_ms`, with the durations."""
         return self._deadlines.unowned(self._clock.monotonic_ms(), bound_ms)
 
     # Timers.
@@ -228,7 +230,7 @@ class Leading:
         try:
             response = await self._execute(command)
         except (GroupError, ReplicationError, StreamlogError):
-            return  # It is named again while it is there and this node leads.
+            return  # The expiry is retried while the member exists and this node leads.
         if isinstance(response, Expired) and response.expired:
             _log.info(
                 "group_member_expired",
@@ -242,16 +244,16 @@ class Leading:
     # Topics.
 
     def refresh_soon(self, name: GroupName) -> None:
-        """Look at the topics of this group: they may have changed while it was decided on."""
+        """Schedule a refresh of this group's topics."""
         self._to_refresh[name] = None
         self._refresh_due.set()
 
     def topics_changed(self) -> None:
-        """Look at the groups that the newest change of topics concerns."""
+        """Schedule a refresh of the groups that the latest change of topics affects."""
         self._refresh_due.set()
 
     async def watch_topics(self) -> None:
-        """Tell groups of topics that changed, until cancelled; first, all of them."""
+        """Refresh all groups once, and then those whose topics change, until cancelled."""
         before: TopicCatalog | None = None
         while True:
             self._refresh_due.clear()
@@ -282,7 +284,7 @@ class Leading:
 
 
 def gone(name: GroupName, member_id: MemberId) -> GroupError:
-    """Why the stream of a member that is none any more ends."""
+    """Return the error that ends the stream of a removed member."""
     return GroupError(
         GroupReason.UNKNOWN_MEMBER,
         f"{member_id} is no member of group {name}: it left, was expired or was replaced",

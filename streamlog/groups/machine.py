@@ -1,6 +1,6 @@
-"""The group coordinator as `replication.runtime` wants a state machine.
+"""Adapts the rules of `consumer_groups` to the state machine interface of `replication.runtime`.
 
-Both packages stand alone, so that each has its own `Decision`; this is the seam.
+Neither package imports the other, so each has its own `Decision` type.
 """
 
 from __future__ import annotations
@@ -17,42 +17,37 @@ from replication.types import Offset
 
 
 class GroupMachine:
-    """replication.runtime.machine.StateMachine over a CoordinatorMachine."""
+    """Implements `replication.runtime.machine.StateMachine` with a `CoordinatorMachine`."""
 
     def __init__(self) -> None:
         self._machine = CoordinatorMachine()
 
     def initial(self) -> CoordinatorState:
-        """The state of an empty log."""
         return self._machine.initial()
 
     def decide(self, state: CoordinatorState, command: Command) -> Decision[Record]:
-        """What the command does. Raises GroupError."""
+        """Return the command's records and response. Raises GroupError."""
         decision = self._machine.decide(state, command)
         return Decision(decision.records, decision.response)
 
     def replay(self, state: CoordinatorState, record: Record, offset: Offset) -> CoordinatorState:
-        """The state after a record."""
         return self._machine.replay(state, record, offset)
 
     def replay_all(
         self, state: CoordinatorState, records: Sequence[tuple[Offset, Record]]
     ) -> CoordinatorState:
-        """The state after each of them in turn."""
         return replay_all(state, [record for _, record in records])
 
     def encode(self, record: Record) -> bytes:
-        """For the log."""
         return self._machine.encode(record)
 
     def decode(self, data: bytes) -> Record:
-        """From the log. Raises UnreadableGroups."""
+        """Decode a record of the log. Raises UnreadableGroups."""
         return self._machine.decode(data)
 
     def snapshot(self, state: CoordinatorState) -> bytes:
-        """The whole state."""
         return self._machine.snapshot(state)
 
     def restore(self, data: bytes) -> CoordinatorState:
-        """From a snapshot. Raises UnreadableGroups."""
+        """Decode a snapshot. Raises UnreadableGroups."""
         return self._machine.restore(data)

@@ -1,13 +1,13 @@
-"""The Membership stream: a member's part in its consumer group.
+"""Serves the Membership stream, which connects a member to its group's coordinator.
 
-One task takes what the member says, one thing after the other; another sends what the member is to
-know. A refusal of what the member asked for is an answer; what ends its part in the group here (it
-was removed, another stream took its place, the coordinator moved) ends the stream with a status.
+One task handles the member's requests in order, and another sends responses and assignments. A
+refused request gets an error response. The stream itself ends with an error status if the member is
+removed, another stream replaces it, or the coordinator moves.
 
 Invariants:
-- Open streams, including those that have yet to join, count against STREAMS_MAX.
-- A member that does not take what it is sent for SEND_TIMEOUT_MS is cut off; then its session timer
-  decides, as after every end of a stream without `leave`.
+- All open streams count against STREAMS_MAX, including those that have not joined yet.
+- A member is disconnected if a send blocks for SEND_TIMEOUT_MS. Its session timeout then applies,
+  as it does whenever a stream ends without `leave`.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class MembershipService:
 
 
 async def _first_join(stream: ServerStream) -> pb.MemberJoin | None:
-    """None: the client ended the stream before it said anything."""
+    """Receive the initial join request, or return None if the client closes the stream first."""
     try:
         async with asyncio.timeout(JOIN_TIMEOUT_MS / 1_000):
             data = await stream.receive()
@@ -112,7 +112,7 @@ async def _first_join(stream: ServerStream) -> pb.MemberJoin | None:
 
 
 class _Part:
-    """One member and its stream."""
+    """Serves the stream of one member that has joined."""
 
     def __init__(
         self,
@@ -126,13 +126,12 @@ class _Part:
         self._coordinator = found.coordinator
         self._session, self._info, self._stream = session, info, stream
 
-    # What the member says.
+    # Requests from the member.
 
     async def read(self) -> None:
-        """Take what the member says, until it says no more or leaves.
+        """Handle the member's requests until it closes the stream or leaves.
 
-        What goes wrong here is the reason for which the session ends: `write` tells it, after the
-        answers that wait.
+        An error ends the session. `write` raises it after sending the buffered responses.
         """
         try:
             while not self._session.ended and (data := await self._stream.receive()) is not None:
@@ -144,7 +143,7 @@ class _Part:
             self._session.end(None)
 
     async def _take(self, request: pb.MemberRequest) -> bool:
-        """False: the member left."""
+        """Handle one request. Return False if the member has left."""
         match request.WhichOneof("request"):
             case "join":
                 await self._change(request.join)
@@ -222,10 +221,10 @@ class _Part:
     def _reply(self, response: pb.MemberResponse) -> None:
         self._session.reply(response.SerializeToString())
 
-    # What the member is told.
+    # Messages to the member.
 
     async def write(self) -> None:
-        """Send assignments and answers until the session ends, then raise why."""
+        """Send assignments and responses until the session ends, then raise its error, if any."""
         session = self._session
         while True:
             await session.something_to_send()

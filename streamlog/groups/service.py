@@ -1,4 +1,4 @@
-"""GroupService: what is asked about consumer groups, call by call."""
+"""Implements GroupService, the gRPC API of consumer groups."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 from streamlog.v1 import group_service_pb2 as pb
 
 PAGE_SIZE_MAX: Final = 1_000
-"""Groups."""
+"""The most groups in one page of ListGroups."""
 OFFSETS_PAGE_SIZE_MAX: Final = 20_000
 
 RequestT = TypeVar("RequestT", bound=Message)
 
 
 class GroupService(ByListener):
-    """The part of the broker for consumer groups."""
+    """Answers the calls of GroupService with the coordinators on this node."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class GroupService(ByListener):
     async def find_coordinator(
         self, request: pb.FindCoordinatorRequest
     ) -> pb.FindCoordinatorResponse:
-        """Partition and leader, as this node knows them."""
+        """Return the group's partition of `__consumer_offsets`, and its leader if that is known."""
         _, number, group_id = await self._coordinators.place_of(request.group)
         leader = known_leader(self._host, self._node_id, group_id)
         address = None if leader is None else self._view.address_of(leader.node_id, self.listener)
@@ -107,13 +107,16 @@ class GroupService(ByListener):
         )
 
     async def commit_offsets(self, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
-        """Committed when it returns."""
+        """Commit offsets for a caller that is not a member."""
         name, offsets = GroupName(request.group), offsets_of(request.offsets)
         await self._coordinators.call(name, lambda at: at.store(name, offsets, self.user))
         return pb.CommitOffsetsResponse()
 
     async def fetch_offsets(self, request: pb.FetchOffsetsRequest) -> pb.FetchOffsetsResponse:
-        """A page, by topic id and partition, of what was committed before the call (AIP-158)."""
+        """Return a page of committed offsets, sorted by topic id and partition (AIP-158).
+
+        The result reflects every commit that was completed before the call.
+        """
         size = page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
         after = _partition_after(request.page_token)
         name, wanted = GroupName(request.group), partitions_of(request.partitions)
@@ -139,7 +142,7 @@ class GroupService(ByListener):
         )
 
     async def list_groups(self, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:
-        """A page of this node's groups by name (AIP-158)."""
+        """Return a page of the groups that this node coordinates, sorted by name (AIP-158)."""
         size = page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListGroups")
         listings: list[GroupListing] = []
@@ -148,7 +151,7 @@ class GroupService(ByListener):
                 try:
                     listings += await coordinator.list_groups()
                 except ReplicationError:
-                    continue  # It leads no more: another node tells of its groups.
+                    continue  # It lost its leadership, so another node lists its groups.
         listings.sort(key=lambda listing: listing.name)
         seen = (listing for listing in listings if self.permit.allows(listing.name))
         rest = [listing for listing in seen if after is None or listing.name > after]
@@ -159,7 +162,7 @@ class GroupService(ByListener):
         )
 
     async def describe_group(self, request: pb.DescribeGroupRequest) -> pb.DescribeGroupResponse:
-        """One group. Raises UNKNOWN_GROUP."""
+        """Describe a group's members, offsets and problems. Raises UNKNOWN_GROUP."""
         name = GroupName(request.group)
 
         async def describe(at: GroupCoordinator) -> pb.DescribeGroupResponse:
@@ -188,19 +191,16 @@ class GroupService(ByListener):
         return await self._coordinators.call(name, describe)
 
     async def reset_offsets(self, request: pb.ResetOffsetsRequest) -> pb.ResetOffsetsResponse:
-        """Set when it returns."""
         name, offsets = GroupName(request.group), offsets_of(request.offsets)
         epoch = await self._coordinators.call(name, lambda at: at.reset(name, offsets))
         return pb.ResetOffsetsResponse(group_epoch=epoch)
 
     async def delete_offsets(self, request: pb.DeleteOffsetsRequest) -> pb.DeleteOffsetsResponse:
-        """Forgotten when it returns."""
         name, partitions = GroupName(request.group), partitions_of(request.partitions)
         count = await self._coordinators.call(name, lambda at: at.delete_offsets(name, partitions))
         return pb.DeleteOffsetsResponse(deleted_count=count)
 
     async def delete_group(self, request: pb.DeleteGroupRequest) -> pb.DeleteGroupResponse:
-        """Forgotten when it returns."""
         name = GroupName(request.group)
         count = await self._coordinators.call(name, lambda at: at.delete_group(name))
         return pb.DeleteGroupResponse(deleted_count=count)
@@ -211,7 +211,7 @@ def _token_of(partition: TopicPartition) -> str:
 
 
 def _partition_after(token: str) -> TopicPartition | None:
-    """The partition after which to go on; None: from the beginning. Raises INVALID_REQUEST."""
+    """Decode a page token, or return None for the first page. Raises INVALID_REQUEST."""
     text = decode_token(token, "FetchOffsets")
     if text is None:
         return None

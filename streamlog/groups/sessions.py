@@ -1,9 +1,9 @@
-"""One connected member: what waits to be sent to it, and why its stream ends.
+"""Buffers the messages for one connected member, and records why its stream ends.
 
-An assignment is not queued but marked as due and made when it is sent, from what is committed
-then: a slow member gets the newest one instead of a backlog, and memory is bounded without one.
+Assignments are not queued. One is marked as due, and is built from the committed state when it is
+sent. A slow member therefore gets the newest assignment instead of a backlog.
 
-Invariant: at most REPLIES_MAX answers wait; a member that lets more come up is cut off.
+Invariant: at most REPLIES_MAX responses are buffered. A member that exceeds this is disconnected.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ REPLIES_MAX: Final = 256
 
 
 class MemberSession:
-    """The stream of a member, as the coordinator sees it."""
+    """The coordinator's side of one member's stream."""
 
     def __init__(self, group: GroupName, member_id: MemberId) -> None:
         self.group, self.member_id = group, member_id
         self.handled_count = -1
-        """As the member last said."""
+        """The highest progress count that the member has reported."""
         self.held = HeldRecords()
         self.ended = False
         self.reason: Exception | None = None
-        """Why it ended; None: the member wanted it so."""
+        """The error that ended the session, or None after a normal end."""
         self._seen: Member | None = None
         self._assignment_due = False
         self._replies: list[bytes] = []
         self._wake = Wakeup()
 
     def follow(self, member: Member) -> None:
-        """The member is this now; if that concerns it, it is told."""
+        """Mark an assignment as due if the member's epoch or partitions have changed."""
         seen, self._seen = self._seen, member
         if (
             seen is None
@@ -47,12 +47,12 @@ class MemberSession:
             self.tell_assignment()
 
     def tell_assignment(self) -> None:
-        """Send what the member owns, as it is when it is sent."""
+        """Mark an assignment as due."""
         self._assignment_due = True
         self._wake.notify()
 
     def reply(self, message: bytes) -> None:
-        """Send an answer."""
+        """Buffer a response for sending."""
         if len(self._replies) >= REPLIES_MAX:
             self.end(Overloaded("queue of answers to a member", REPLIES_MAX, REPLIES_MAX))
             return
@@ -60,27 +60,27 @@ class MemberSession:
         self._wake.notify()
 
     def end(self, reason: Exception | None) -> None:
-        """End the stream once the answers that wait are sent. The first reason counts."""
+        """End the stream after the buffered responses are sent. Only the first reason is kept."""
         if not self.ended:
             self.ended, self.reason = True, reason
             self._wake.notify()
 
     async def something_to_send(self) -> None:
-        """Returns when there is an assignment or an answer to be sent, or the stream ends."""
+        """Wait until there is an assignment or a response to send, or the session ends."""
         if not (self._assignment_due or self._replies or self.ended):
             await self._wake.wait()
 
     def take_assignment_due(self) -> bool:
-        """An assignment is to be sent now."""
+        """Return whether an assignment must be sent now, and clear the mark."""
         due, self._assignment_due = self._assignment_due, False
         return due and not self.ended
 
     @property
     def over(self) -> bool:
-        """It ended, and every answer was taken."""
+        """Whether the session has ended and all responses have been taken."""
         return self.ended and not self._replies
 
     def take_replies(self) -> list[bytes]:
-        """Answers to be sent now, oldest first."""
+        """Remove and return the buffered responses, oldest first."""
         taken, self._replies = self._replies, []
         return taken

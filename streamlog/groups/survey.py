@@ -1,8 +1,8 @@
-"""How the groups are that this node coordinates, at one moment: for metrics and alarms.
+"""Collects the state of the consumer groups that this node coordinates, for metrics and alarms.
 
-The walk is sliced, since a node may coordinate many thousands of groups and must answer heartbeats
-meanwhile; so what it says of two coordinators may be some milliseconds apart. It reads what is
-applied and asks nobody.
+A node may coordinate thousands of groups and must keep answering heartbeats, so the survey yields
+to the event loop. Its parts may therefore be a few milliseconds apart. It reads only the applied
+state and makes no calls.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from consumer_groups.types import (
 from streamlog.groups.coordinator import GroupCoordinator
 
 GROUPS_AT_ONCE: Final = 100
-"""After so many the loop does other work first."""
+"""The number of groups to visit before yielding to the event loop."""
 POSITIONS_MAX: Final = 20_000
-"""Committed offsets whose lag is looked at in one round of a node."""
+"""The most committed offsets whose lag a node measures in one round."""
 
 
 class GroupPosition(NamedTuple):
-    """Where a group stands in a partition."""
+    """A group's committed offset in one partition."""
 
     group: GroupName
     partition: TopicPartition
@@ -39,23 +39,23 @@ class GroupPosition(NamedTuple):
 
 @dataclass(slots=True)
 class GroupSurvey:
-    """Of all groups whose coordinator is this node."""
+    """The state of all consumer groups that this node coordinates."""
 
     phases: dict[GroupPhase, int] = field(default_factory=lambda: dict.fromkeys(GroupPhase, 0))
     members: dict[GroupName, int] = field(default_factory=dict)
-    """How many each group has."""
+    """The number of members in each group."""
     stalled: dict[tuple[GroupName, MemberId], float] = field(default_factory=dict)
-    """Members that have handled nothing for longer than the bound, and for how long, ms."""
+    """The members that exceed the no-progress alarm, with the duration in milliseconds."""
     unowned: dict[GroupName, dict[TopicPartition, float]] = field(default_factory=dict)
-    """Partitions that nobody has owned for longer than the bound, and for how long, ms."""
+    """The partitions that exceed the unowned alarm, with the duration in milliseconds."""
     positions: list[GroupPosition] = field(default_factory=list)
-    """At most POSITIONS_MAX."""
+    """Up to POSITIONS_MAX committed offsets."""
     positions_left_out: int = 0
-    """Beyond that bound."""
+    """The number of committed offsets that did not fit into `positions`."""
 
 
 async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSurvey:
-    """Look at every group once."""
+    """Survey every group whose coordinator leads on this node."""
     survey = GroupSurvey()
     seen = 0
     for coordinator in coordinators:

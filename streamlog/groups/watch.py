@@ -1,8 +1,8 @@
-"""Looks at the groups that this node coordinates, once in a while: what metrics show, what alarms tell.
+"""Periodically surveys the consumer groups that this node coordinates, for metrics and alarms.
 
-A scrape takes the newest report and asks nobody. Everything is bounded: committed offsets looked at in a
-round (`survey`), queries in a call (`group_lag`), and what a report keeps, so that the number of
-series is: GROUPS_SHOWN_MAX groups and PARTITIONS_SHOWN_MAX partitions, those with most lag.
+A scrape uses the latest report and makes no calls. `survey` limits the committed offsets per round,
+and `lag` limits the queries per call. To limit the number of series, a report keeps only the
+GROUPS_SHOWN_MAX groups and PARTITIONS_SHOWN_MAX partitions with the most lag.
 """
 
 from __future__ import annotations
@@ -26,52 +26,52 @@ from streamlog.groups.survey import GroupSurvey, take_group_survey
 GROUPS_SHOWN_MAX: Final = 500
 PARTITIONS_SHOWN_MAX: Final = 500
 POSITIONS_AT_ONCE: Final = 1_000
-"""After so many the loop does other work first."""
+"""The number of positions to process before yielding to the event loop."""
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
-    """Of a group in a partition."""
+    """The lag of one group in one partition."""
 
     group: GroupName
     partition: TopicPartition
     records: int
     lag_ms: int
-    """Age of the oldest unread record; 0: there is none."""
+    """The age of the oldest unread record, or 0 if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupTotals:
-    """Of a group."""
+    """The size and the lag of one group."""
 
     group: GroupName
     members: int
     records: int
-    """Of all its partitions whose lag is known."""
+    """The unread records in all partitions whose lag is known."""
     lag_ms: int
-    """The longest of them."""
+    """The age of the oldest unread record in those partitions."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupReport:
-    """What one round found."""
+    """The result of one round."""
 
     taken_at_ms: float
-    """Monotonic."""
+    """The time of the report on the monotonic clock."""
     phases: Mapping[GroupPhase, int] = field(default_factory=dict)
     members: int = 0
     members_stalled: int = 0
     partitions_unowned: int = 0
     groups: tuple[GroupTotals, ...] = ()
-    """Those with most lag, GROUPS_SHOWN_MAX at most."""
+    """Up to GROUPS_SHOWN_MAX groups with the most lag."""
     partitions: tuple[PartitionLag, ...] = ()
-    """Those with most lag, PARTITIONS_SHOWN_MAX at most."""
+    """Up to PARTITIONS_SHOWN_MAX partitions with the most lag."""
     unmeasured: int = 0
-    """Committed offsets whose lag is not known: their leaders did not answer, or they are too many."""
+    """The number of committed offsets whose leaders did not answer or that exceeded the limit."""
 
 
 class GroupWatch:
-    """The newest report; `round` makes the next one."""
+    """Keeps the latest report on the node's consumer groups."""
 
     def __init__(
         self, groups: Groups, reader: GroupLagReader, view: ClusterView, clock: Clock
@@ -80,15 +80,15 @@ class GroupWatch:
         self._view, self._clock = view, clock
         self._alarms = GroupAlarms(self._name_of)
         self.latest: GroupReport | None = None
-        """None before the first round."""
+        """The latest report, or None before the first round."""
 
     @property
     def counters(self) -> GroupCounters:
-        """Of the coordinators, from the start of the node."""
+        """The coordinators' counters since the node started."""
         return self._groups.counters
 
     async def round(self) -> None:
-        """Look at everything once."""
+        """Survey the groups, log alarms, measure the lag, and replace `latest`."""
         survey = await take_group_survey(self._groups.coordinators())
         self._alarms.follow(survey)
         unread = await self._reader.read(survey.positions)
@@ -105,7 +105,7 @@ class GroupWatch:
 async def report_of(
     survey: GroupSurvey, unread: Mapping[Place, Unread], now_ms: float, wall_ms: int
 ) -> GroupReport:
-    """What a round found, cut to what is shown; the loop does other work in between."""
+    """Summarize a survey and its lag, yielding to the event loop at intervals."""
     worst: list[PartitionLag] = []
     slice_: list[PartitionLag] = []
     records = dict.fromkeys(survey.members, 0)

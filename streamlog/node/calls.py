@@ -1,12 +1,13 @@
-"""The one place that every call passes on its way to a handler, whoever makes it. Only `PeerEndpoint`,
-which tells a port, is answered by the network itself. Behind it stands `streamlog.access.control`.
+"""Counts every call and limits its size, before `streamlog.access.control` checks it.
 
-Here calls are counted (how many, how many are open, how they fail), and what clients send at once is
-bounded by `message.bytes`. The transport has a bound of its own, above this one: whatever a node stores
-must pass between nodes and to readers, however low an operator sets the limit for clients.
+Only `PeerEndpoint`, which reports a port number, bypasses this, because the network adapter answers
+it.
 
-A call costs two looks at the clock; a message on a stream its length. Methods are those of the
-services, so their number is fixed.
+`message.bytes` limits the messages of clients. The transport has a separate, higher limit, because
+stored data must still reach other nodes and consumers if an operator lowers that setting.
+
+The overhead is two clock reads per call and a length check per message. The set of methods is
+fixed, so the number of counters is bounded.
 """
 
 from __future__ import annotations
@@ -31,12 +32,12 @@ from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_fields
 from streamlog.serving.error_mapping import to_call_failed
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
-"""On top of the limit, so that a sender need not count the headers of a batch."""
+"""An allowance above the limit, so that a sender need not count the headers of a batch."""
 
 
 @dataclass(slots=True)
 class MethodCounters:
-    """Of one method."""
+    """The call counts and durations of one method."""
 
     begun: int = 0
     open: int = 0
@@ -47,25 +48,25 @@ class MethodCounters:
 
 
 class CallCounters:
-    """Of one node, by method: "LogService/Produce"."""
+    """The counters of a node's methods, keyed by names such as "LogService/Produce"."""
 
     def __init__(self, refused: Callable[[str, str], None]) -> None:
-        """`refused` hears the method and the reason of every call that failed."""
+        """`refused` is called with the method and the error reason of every failed call."""
         self.unary: dict[str, MethodCounters] = {}
         self.streams: dict[str, MethodCounters] = {}
         self.refused = refused
 
 
 class CallGate:
-    """Of one node."""
+    """Wraps a node's services to count their calls and to refuse oversized messages."""
 
     def __init__(self, clock: Clock, counters: CallCounters, message_bytes_max: int) -> None:
-        """`message_bytes_max`: largest message of a client."""
+        """`message_bytes_max` is the size limit for a client's message."""
         self._clock, self._counters = clock, counters
         self._message_bytes_max = message_bytes_max
 
     def guarded(self, service: Service) -> Service:
-        """The same service behind the gate."""
+        """Return the service with counting and size limits applied."""
         limit = None if service.nodes_only else self._message_bytes_max
         unary, streams = self._counters.unary, self._counters.streams
         return replace(
@@ -83,7 +84,7 @@ class CallGate:
 
     @contextmanager
     def counting(self, name: str, *, stream: bool = False) -> Iterator[None]:
-        """Count a call of Kafka's protocol, whose connection bounds it and finds its handler."""
+        """Count a call of Kafka's protocol. Its connection applies the limits and dispatches it."""
         methods = self._counters.streams if stream else self._counters.unary
         counters = methods.get(name) or methods.setdefault(name, MethodCounters())
         began_ms = self._begin(counters)
@@ -157,7 +158,7 @@ class CallGate:
 
 
 class _LimitedStream:
-    """`replication.ports.ServerStream`."""
+    """A `ServerStream` that refuses messages that are too large or have too many fields."""
 
     def __init__(self, stream: ServerStream, message_bytes_max: int) -> None:
         self._stream, self._message_bytes_max = stream, message_bytes_max

@@ -1,14 +1,14 @@
-"""Tells operators that a node has nearly as many connections as it may, or has run out of descriptors.
+"""Warns operators when a node is short of connections or file descriptors.
 
-| connections, of what the node may have | told |
+| share of the connection limit in use | result |
 |---|---|
-| less than 70 %, then 80 % | event `connections_high` |
-| all: further ones are closed at once | problem `connections_full` |
-| less than 95 % | that it is over: a node with a problem gets no new clients from load balancers |
+| reaches 80% | `connections_high` is logged, and not again until use was below 70%. |
+| reaches 100% | New connections are closed at once, and the problem `connections_full` begins. |
+| falls below 95% | The problem ends, so load balancers send clients to the node again. |
 
-And that other nodes can not connect (problem `peer_port_unreachable`).
+It also reports the problem `peer_port_unreachable` when other nodes cannot connect.
 
-Whoever has the real ports counts; nodes of the simulator have no such limit.
+The process supplies the counts. Simulated nodes have no such limits.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class ConnectionWatch:
-    """Of one node."""
+    """Turns a node's connection counts into metrics, log events and problems."""
 
     def __init__(self, limit: int, counters: NodeCounters, problems: NodeProblems) -> None:
-        """`limit`: connections that the node may have."""
+        """`limit` is the most connections that the node may have."""
         self._counters, self._problems = counters, problems
         self._is_high = False
         self._descriptor_waits = 0
@@ -39,8 +39,13 @@ class ConnectionWatch:
     def look(
         self, connections: int, descriptor_waits: int, unreachable_port: int | None = None
     ) -> None:
-        """So many are open now; so often a file waited for a free descriptor since the start; and
-        another node says that it can not reach this port."""
+        """Update the metrics and the problems.
+
+        Args:
+            connections: The number of open connections.
+            descriptor_waits: How often a file has waited for a free descriptor since the start.
+            unreachable_port: A port of this node that another node reports as unreachable.
+        """
         limit = self._counters.connections_max
         self._counters.connections = connections
         if connections < CALM * limit:

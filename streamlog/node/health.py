@@ -1,6 +1,6 @@
-"""Whether the node serves, as `grpc.health.v1.Health`, on the same ports as everything else.
+"""Implements `grpc.health.v1.Health` on the same ports as the other services.
 
-The empty service name stands for the node as a whole; the names of the public services follow it.
+The empty service name stands for the whole node. Each public service has the node's status.
 """
 
 from __future__ import annotations
@@ -18,28 +18,27 @@ _Response = health_pb2.HealthCheckResponse
 
 
 class Health:
-    """The node's health; NOT_SERVING until it is said to serve."""
+    """Reports the node's health, which is NOT_SERVING until `set_serving` changes it."""
 
     def __init__(self, services: Sequence[str]) -> None:
-        """`services`: full names of the services that are asked about besides the node."""
+        """`services` are the full names of the services that callers may ask about."""
         self._known = frozenset(("", *services))
         self._serving = False
         self._changed = asyncio.Event()
 
     @property
     def serving(self) -> bool:
-        """What is answered now."""
         return self._serving
 
     def set_serving(self, serving: bool) -> None:
-        """Change the answer, and tell those who watch."""
+        """Change the status and notify the Watch streams."""
         if serving != self._serving:
             self._serving = serving
             changed, self._changed = self._changed, asyncio.Event()
             changed.set()
 
     def service(self) -> Service:
-        """To be listened to."""
+        """Return the health service for the listeners."""
         return Service(SERVICE_NAME, {"Check": self._check}, {"Watch": self._watch})
 
     async def _check(self, _: Call, request: bytes) -> bytes:
@@ -49,7 +48,7 @@ class Health:
         return self._answer(name)
 
     async def _watch(self, stream: ServerStream) -> None:
-        """Per the protocol, an unknown service is answered, not refused: it may yet come."""
+        """Send each change of status. As the protocol requires, an unknown service is no error."""
         request = await stream.receive()
         if request is None:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "Watch takes one request")

@@ -1,12 +1,12 @@
-"""Keeps `node.identity` readable while the node runs.
+"""Keeps the file `node.identity` intact while the node runs.
 
-The file is read at a start only, and a node without it does not start: damage to it would be found
-when the node is needed, maybe on several nodes at once. The running node knows what the file must
-say. So it reads it as often as it scrubs, and writes it again when it is damaged or an older one. That
-of another directory is never overwritten: the node ends, as its path leads elsewhere by now.
+A node needs this file to start. Without a check, damage would go unnoticed until a restart, perhaps
+of several nodes at once. The running node knows the correct content, so it reads the file once per
+scrub interval and rewrites it if it is damaged or outdated. It never overwrites the identity of
+another directory. The node stops instead, because its path now leads elsewhere.
 
-A write that fails ends the node, as every other does: an error of the directory's fsync may be that
-of another file, and is told once. A disk that is full is waited for.
+A failed write stops the node, like any other. An error from the directory's fsync may concern
+another file, and the kernel reports it only once. If the disk is full, the write waits.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ _LOG = logging.getLogger(__name__)
 
 
 class IdentityKeeper:
-    """Of one node, from its start to its stop."""
+    """Compares `node.identity` with the running node's identity, and repairs the file."""
 
     def __init__(
         self, disk: Disk, identity: NodeIdentity, on_failure: Callable[[Exception], None]
     ) -> None:
-        """`identity`: with the cluster that the node belongs to."""
+        """`identity` must include the id of the node's cluster."""
         self._disk, self._identity, self._on_failure = disk, identity, on_failure
 
     async def round(self) -> None:
-        """Read the file once, and write it again if need be."""
+        """Read the file once, and rewrite it if necessary."""
         try:
             damage = await identity_damage(self._disk, self._identity)
-        except OSError as error:  # Of something else, such as too many open files.
+        except OSError as error:  # This is no damage, but an error such as too many open files.
             _LOG.info("identity_check_postponed", extra={"reason": str(error)})
             return
         except IdentityRefused as refusal:

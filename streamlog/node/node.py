@@ -1,25 +1,25 @@
-"""One node, composed of its parts: the composition root.
+"""Starts and stops the parts of one node. This is the composition root.
 
-`streamlog server` and the simulator run exactly this; they differ in the ports. Nothing here, and
-nothing below, touches the world in another way.
+`streamlog server` and the simulator both run this code, with different ports. Neither it nor the
+parts do any I/O except through those ports.
 
-| start | stop, in reverse |
+| start, from the top | stop, from the bottom |
 |---|---|
-| take the data directory | (the port's owner gives it back) |
-| load its identity; without one see that the address is free, and format it | |
-| recover the logs, take part in their groups (not while blank) | stop the groups, flush, mark the stop as clean |
-| listen, answering UNAVAILABLE | close the listener |
-| belong to the cluster, know its metadata as before | stop the cluster's part |
-| replay the consumer groups held here | end the streams of their members |
-| open the public services, those for single records last | refuse calls |
-| learn what was revoked meanwhile, let users log in | refuse logins |
-| listen to Kafka's clients | close their connections |
-| healthy | not healthy, first of all; then hand leaderships over |
+| Lock the data directory. | The owner of the disk port unlocks it. |
+| Load the identity. If there is none, check space and addresses, and format the directory. | |
+| Recover the logs and run their Raft groups, unless the node is blank. | Stop the Raft groups, flush, and mark the stop as clean. |
+| Listen, answering UNAVAILABLE. | Close the listeners. |
+| Join the cluster, and apply the metadata known before the restart. | Stop the cluster's tasks. |
+| Replay the consumer groups stored here. | End their members' streams. |
+| Start the data plane, the native API and the queues. | Refuse calls. |
+| Catch up on revocations, and then accept logins. | Refuse logins. |
+| Listen for Kafka clients. | Close their connections. |
+| Report healthy. | Report unhealthy, and then transfer leaderships. |
 
-The listener is up before the cluster is joined, because nodes find each other through it.
+The listeners start before the node joins, because nodes find each other through them.
 
-Invariant: after a failure (of the disk, of the metadata) the node is not healthy, and `failed`
-returns the reason; whoever owns the process ends it. Nothing is retried here.
+Invariant: after a failure, such as one of the disk or the metadata, the node is unhealthy and
+`failed` returns the reason. Nothing is retried here. The owner of the process must end it.
 """
 
 from __future__ import annotations
@@ -75,20 +75,20 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.ScheduleService",
 )
 BLANK: Final = 0
-"""Cluster id of a directory that belongs to no cluster yet."""
+"""The cluster id of a data directory that belongs to no cluster yet."""
 JOURNAL_FILES_MIN: Final = 3
-"""One that is written to, the next, and one that a checkpoint still needs."""
+"""The journal needs its current file, the next one, and one that awaits a checkpoint."""
 LISTENER_GRACE_MS: Final = 500.0
-"""Calls under way get this long to end when the node stops."""
+"""How long running calls may take to finish when the node stops."""
 
 CLOCK_TIMEOUTS: Final = 2
-"""Election timeouts that a start waits for other nodes' clocks."""
+"""How many election timeouts a starting node waits for the other nodes' clocks."""
 
 _LOG = logging.getLogger(__name__)
 
 
 class _Joined(Exception):
-    """A node of no cluster has learned which one it belongs to."""
+    """Raised when a blank node learns its cluster's id, so that it restarts its parts."""
 
     def __init__(self, cluster_id: int) -> None:
         self.cluster_id = cluster_id
@@ -96,16 +96,16 @@ class _Joined(Exception):
 
 
 class Node:
-    """One node, from its start to its stop; it is not started twice."""
+    """One node of a cluster. An instance can be started only once."""
 
     def __init__(self, config: NodeConfig, ports: Ports, access: AccessPorts | None = None) -> None:
-        """Nothing is touched yet. Raises StreamlogError(INVALID_CONFIG)."""
+        """Validate the settings without doing any I/O. Raises StreamlogError(INVALID_CONFIG)."""
         self.settings = LiveSettings(config)
-        """In force; some can be changed while the node runs."""
+        """The current settings. Some can change while the node runs."""
         self.counters = NodeCounters()
-        """What is counted for those who watch the node."""
+        """The counters for the node's metrics."""
         self.problems = NodeProblems()
-        """What is wrong with it."""
+        """The problems that the node currently reports to operators."""
         self._space = DiskSpace(
             ports.disk,
             config.disk_reserve_bytes,
@@ -122,24 +122,25 @@ class Node:
         self._health = Health(PUBLIC_SERVICES)
         self._parts: NodeParts | None = None
         self._listeners: dict[str, Listener] = {}
-        """By name; the first one is that of `bind`."""
+        """The listeners by name. The first is the one for the setting `bind`."""
         self._undo = AsyncExitStack()
-        """Ends what was started, last first."""
+        """Stops the started parts in reverse order."""
         self._failure: Exception | None = None
         self._failure_known = asyncio.Event()
         self._phase = Phase.STARTING
 
     async def start(self) -> None:
-        """Returns when the node serves, which on a blank one means: when it belongs to a cluster.
+        """Start the node, and return once it serves. A blank node first joins a cluster.
 
-        After an exception, or a cancellation, `stop` gives back what was taken.
+        After an exception or a cancellation, call `stop` to release what was started.
 
         Raises:
-            OSError: the data directory is in use (EAGAIN) or can not be written, the address is
-                in use (EADDRINUSE) or can not be bound.
-            IdentityRefused: the data directory is another node's, another cluster's, or not one.
-            StreamlogError: the cluster refuses the node, or its metadata is gone.
-            ReplicationError: the logs can not be recovered.
+            OSError: The data directory is in use (EAGAIN) or not writable, or an address is in use
+                (EADDRINUSE) or cannot be bound.
+            IdentityRefused: The directory belongs to another node or cluster, or is not a data
+                directory.
+            StreamlogError: The cluster refuses the node, or the node has lost its metadata.
+            ReplicationError: The logs cannot be recovered.
         """
         await self._ports.disk.make_directory("")
         await self._ports.disk.lock()
@@ -150,7 +151,7 @@ class Node:
                 break
             except _Joined as joined:
                 # The cluster's id is part of every file and every handshake; so it is written
-                # down, and the node begins anew as a member, before it holds anything.
+                # down, and the node restarts its parts as a member before it stores anything.
                 await self._leave()
                 identity = await adopt_cluster(self._ports.disk, identity, joined.cluster_id)
                 _LOG.info("cluster_joined", extra={"cluster_id": f"{joined.cluster_id:032x}"})
@@ -158,7 +159,7 @@ class Node:
         self._health.set_serving(self._failure is None)
 
     async def stop(self) -> None:
-        """Serve no more, and leave the data directory as a clean stop leaves it."""
+        """Stop serving, transfer leaderships, and close the data directory cleanly."""
         self._health.set_serving(False)
         self._disk.stop_waiting()
         served, self._phase = self._phase is Phase.SERVING, Phase.STOPPING
@@ -167,43 +168,43 @@ class Node:
         await self._leave()
 
     async def failed(self) -> Exception:
-        """Returns, once the node can not go on, the reason."""
+        """Wait until the node fails, and return the reason."""
         await self._failure_known.wait()
         assert self._failure is not None
         return self._failure
 
     @property
     def address(self) -> str:
-        """host:port that is bound for all; empty while the node does not listen."""
+        """The host:port of the main listener, or "" while the node is not listening."""
         return self.addresses.get(CLIENTS, "")
 
     @property
     def addresses(self) -> Mapping[str, str]:
-        """host:port that is bound, by the names of listeners."""
+        """The host:port of each listener, by name."""
         return {name: listener.address for name, listener in self._listeners.items()}
 
     @property
     def failure(self) -> Exception | None:
-        """Why the node can not go on; None while it can."""
+        """The error that made the node fail, or None."""
         return self._failure
 
     @property
     def phase(self) -> Phase:
-        """Where in its life the node is."""
+        """The node's current phase in its life cycle."""
         return self._phase if self._failure is None else Phase.FAILED
 
     @property
     def parts(self) -> NodeParts | None:
-        """The parts that take part in the cluster, to be looked at; None while there are none."""
+        """The node's parts, for inspection, or None while it has none."""
         return self._parts
 
     @property
     def groups(self) -> Mapping[GroupId, ReplicatedGroup]:
-        """The replicas on this node; empty while it does not take part."""
+        """The Raft groups with a replica on this node. It is empty while the node has no parts."""
         return self._parts.raft.groups if self._parts is not None else {}
 
     async def _identity(self) -> NodeIdentity:
-        """Whose directory this is; a blank one becomes this node's."""
+        """Load the data directory's identity, formatting the directory first if it is blank."""
         node_id = NodeId(self.settings.now.node_id)
         disk, clock = self._ports.disk, self._ports.clock
         identity = await load_identity(disk)
@@ -223,7 +224,7 @@ class Node:
         return identity
 
     async def _check_room(self) -> None:
-        """Before a blank directory is made this node's: does it fit at all? Raises StreamlogError."""
+        """Raise StreamlogError if the disk is too small for a new data directory."""
         config = self.settings.now
         needed = config.disk_reserve_bytes + JOURNAL_FILES_MIN * config.journal_file_bytes
         free = await self._ports.disk.free_bytes()
@@ -237,16 +238,16 @@ class Node:
             )
 
     async def _check_address(self) -> None:
-        """Before a blank directory is made this node's: can it listen at all? Raises OSError."""
+        """Raise OSError if a listener's address cannot be bound. This runs before formatting."""
         async with AsyncExitStack() as undo:
             for each in self.settings.now.client_listeners:
                 listener = await self._ports.network.listen(each.bind, [], each.name)
                 undo.push_async_callback(listener.close, 0)
 
     async def _take_part(self, identity: NodeIdentity) -> None:
-        """Compose and start everything; of a blank node only what finds its cluster.
+        """Create and start the parts. A blank node starts only those that find its cluster.
 
-        Raises _Joined when the node has to begin anew.
+        Raises _Joined when the node must restart its parts with the cluster's id.
         """
 
         def joined(cluster_id: int) -> None:
@@ -273,12 +274,12 @@ class Node:
             parts.store.heard_lsn = await parts.cluster.refuse_duplicate()
             await parts.raft.start()
             # Only a store that was recovered may be stopped: a stop writes a checkpoint of what
-            # it holds. One whose recovery failed is left as it lies.
+            # it holds. A store whose recovery failed is left untouched.
             undo.push_async_callback(parts.store.stop)
             undo.push_async_callback(parts.raft.stop)
             self._start_identity_check(identity)
         if identity.cluster_id != BLANK or self.settings.now.bootstraps_alone:
-            # One that would found a cluster alone hears here who takes it for a member already.
+            # A node that would form a cluster alone receives membership claims through these.
             services = [*parts.raft.services(), *services]
         reflection = Reflection((*PUBLIC_SERVICES, HEALTH_SERVICE))
         gate = CallGate(self._ports.clock, self.counters.calls, self.settings.now.message_bytes)
@@ -343,8 +344,10 @@ class Node:
         await asyncio.gather(*(listener.close(LISTENER_GRACE_MS) for listener in listeners))
 
     async def _time_known(self, parts: NodeParts) -> None:
-        """Wait until the clocks of most nodes were compared: what is stamped from now on stays. With
-        too few that answer, or answer alike, go on after a while."""
+        """Wait until most nodes' clocks confirm the time, because timestamps are permanent.
+
+        If too few nodes answer or agree, log a warning after a timeout and continue.
+        """
         clock = parts.clock
         clock.compare(parts.cluster.view.other_nodes())  # as they are known now
         try:
@@ -356,7 +359,7 @@ class Node:
             _LOG.warning("time_unconfirmed", extra={"state": clock.state.value})
 
     def _start_identity_check(self, identity: NodeIdentity) -> None:
-        """See now and then that the directory still tells it, until the node leaves."""
+        """Check `node.identity` periodically, and rewrite it if it is damaged."""
         keeper = IdentityKeeper(self._ports.disk, identity, self.fail)
         rounds = run_rounds(
             keeper.round,
@@ -376,28 +379,28 @@ class Node:
             self.fail(error)
 
     async def _leave(self) -> None:
-        """Undo `_take_part`, as far as it came, in reverse."""
+        """Stop, in reverse order, whatever `_take_part` has started."""
         undo, self._undo = self._undo, AsyncExitStack()
         await undo.aclose()
         self._parts, self._listeners = None, {}
 
     def fail(self, error: Exception) -> None:
-        """Mark the node as unable to go on. Only the first reason is kept and logged."""
+        """Mark the node as failed. Only the first reason is kept and logged."""
         if self._failure is None:
             self._failure = error
             self._health.set_serving(False)
-            # A refusal says all there is to say; where it was raised is of no interest.
+            # A StreamlogError explains itself, so it needs no traceback.
             cause = None if isinstance(error, StreamlogError) else error
             _LOG.error("node_failed", extra={"reason": str(error)}, exc_info=cause)
             self._failure_known.set()
 
 
 async def _metadata_known(parts: NodeParts) -> None:
-    """Wait until this node knows at least what it knew before it was started.
+    """Wait until the node has applied at least the metadata that it had before its restart.
 
-    What is committed of its own log it learns from the leader of the metadata. Before that its
-    view is empty, or as old as the newest snapshot, and clients would be told that topics do not
-    exist which do.
+    Only the metadata leader can confirm how much of the local log is committed. Until then, the
+    view is empty or as old as the latest snapshot, and existing topics would be reported as
+    unknown.
     """
     view, log = parts.cluster.view, parts.raft.groups[METADATA_GROUP].log
     known_before = log.end.end
@@ -407,5 +410,5 @@ async def _metadata_known(parts: NodeParts) -> None:
 
 
 def build_node(config: NodeConfig, ports: Ports, access: AccessPorts | None = None) -> Node:
-    """A node of these settings in this world; nothing runs before its `start`."""
+    """Create a node with these settings and ports. Nothing runs until `start` is called."""
     return Node(config, ports, access)

@@ -1,14 +1,13 @@
-"""What operators and their machines ask of a node: metrics, liveness, readiness.
+"""Answers the HTTP requests for a node's metrics, liveness and readiness.
 
-| path | answers |
+| path | response |
 |---|---|
-| /metrics | Prometheus' text form, always |
-| /healthz | 200 while the node can go on, else 503: end the process |
-| /readyz | 200 when the node has caught up and is not stopping, else 503: wait |
+| /metrics | The metrics in the Prometheus text format, in every phase. |
+| /healthz | 200 unless the node has failed. On 503, end the process. |
+| /readyz | 200 if the node has caught up and is not stopping. On 503, wait. |
 
-The answer is taken on the event loop; a body that takes long to write is a function, for the
-thread that serves it. Whoever serves it (`streamlog.adapters.http.operations_server`) knows paths only from
-here.
+The values are collected on the event loop. The body is a function, so that the HTTP thread does the
+slow formatting. The server, `streamlog.adapters.http.operations_server`, defines no paths.
 """
 
 from __future__ import annotations
@@ -45,37 +44,36 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """To one request."""
+    """The response to one HTTP request."""
 
     status: int
-    """Of HTTP."""
+    """The HTTP status code."""
     content_type: str
     body: Callable[[], bytes]
-    """May be called on any thread, once."""
+    """Returns the body. It may be called once, on any thread."""
 
 
 class Operations:
-    """Answers for one node. All calls are made on its event loop."""
+    """Answers the HTTP paths of one node. Its methods must be called on the node's event loop."""
 
     def __init__(
         self, node: Node, clock: Clock, collectors: Callable[[], Sequence[Collector]] = tuple
     ) -> None:
-        """`collectors`: those of the process around the node, asked for on the serving thread."""
+        """`collectors` returns the process's own collectors. It is called on the HTTP thread."""
         self._node, self._clock = node, clock
         self._collectors = collectors
         self._tasks = TaskOwner(self._task_failed)
         self._since_ms = clock.monotonic_ms()
 
     def start(self) -> None:
-        """Watch the event loop from now on."""
+        """Start measuring the lag of the event loop."""
         self._tasks.start(watch_loop(self._clock, self._node.counters.loop_lag_ms), "loop lag")
 
     async def stop(self) -> None:
-        """Watch it no more."""
         await self._tasks.stop()
 
     async def answer(self, path: str) -> Answer | None:
-        """To a request of this path; None when there is no such path."""
+        """Return the response for this path, or None if the path is unknown."""
         match path:
             case "/metrics":
                 return await self._metrics()
@@ -109,7 +107,7 @@ class Operations:
         return Answer(200, PROMETHEUS, partial(self._render, samples))
 
     def _render(self, samples: Samples) -> bytes:
-        """Prometheus' library is imported by the first scrape: it is much of a node's start."""
+        """Format the samples. The import is deferred because it would slow down the node's start."""
         from streamlog.node.metrics.exposition import render
 
         return render(samples, self._collectors())
@@ -127,12 +125,12 @@ class Operations:
 
 
 async def is_ready(node: Node) -> bool:
-    """What /readyz says."""
+    """Return whether /readyz would report the node as ready."""
     return _judge(node, await _survey_of(node)).ready
 
 
 async def _survey_of(node: Node) -> Survey | None:
-    """Of a node that serves, or stops; before that its parts may not be there."""
+    """Survey the replicas, or return None while the node is starting or has no parts."""
     parts = node.parts
     if parts is None or node.phase is Phase.STARTING:
         return None
@@ -153,8 +151,7 @@ def _json(status: int, values: dict[str, Any]) -> Answer:
 
 
 async def watch_loop(clock: Clock, lag_ms: Histogram) -> None:
-    """Add to the histogram, each interval, how late the event loop is: what every request waits for
-    before anything else happens."""
+    """Sample the event loop's lag, which delays every request, into the histogram."""
     while True:
         began_ms = clock.monotonic_ms()
         await asyncio.sleep(LAG_INTERVAL_MS / 1_000)

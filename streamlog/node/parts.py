@@ -1,7 +1,7 @@
-"""The parts of a node that take part in the cluster, wired to each other.
+"""Creates the parts of a node and connects them.
 
-They are made together, of one identity, and go together. A part gets what it needs as arguments
-and knows none of its neighbours' insides; this is the only place that knows all of them.
+The parts share one identity, and are created and discarded together. Each receives its dependencies
+as arguments. Only this module constructs all of them.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ from streamlog.storage.store import NodeStore
 from streamlog.storage.store_settings import StoreSettings
 
 DISTINCT_SETTINGS_MAX: Final = 1_000
-"""Remembered; an append must not build the settings of its segment anew."""
+"""The size of the cache of segment settings, which spares each append from building them."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeParts:
-    """The parts, lowest first; each uses those above it in this list only."""
+    """The parts of a node, lowest layer first. Each uses only the parts listed before it."""
 
     clock: ClusterClock
-    """The clock of all the others."""
+    """The clock that all other parts use."""
     store: NodeStore
     raft: MultiRaft
     cluster: Cluster
@@ -79,21 +79,21 @@ class NodeParts:
         on_joined: Callable[[int], None],
         on_failure: Callable[[Exception], None],
     ) -> NodeParts:
-        """Make and wire the parts; nothing runs yet.
+        """Create and connect the parts without starting them.
 
         Args:
-            settings: of the node.
-            ports: its world.
-            identity: of its data directory.
-            access_ports: the rest of its world.
-            replication_settings: what the settings mean for the groups.
-            store_settings: what it means for the logs on disk.
-            boot_id: 64 random bits, new at each start of the process.
-            counters: filled by the broker.
-            problems: filled by whoever finds one.
-            space: on the disk of `ports`.
-            on_joined: hears which cluster the node belongs to before it holds anything of it.
-            on_failure: hears why the node can not go on; of several reasons the first counts.
+            settings: The node's settings.
+            ports: The clock, disk, network, randomness and worker.
+            identity: The identity of the data directory.
+            access_ports: The additional I/O of access control.
+            replication_settings: The settings of the Raft groups.
+            store_settings: The settings of the logs on disk.
+            boot_id: 64 random bits that change at each start of the process.
+            counters: The traffic counters, which the data plane and the protocols update.
+            problems: Where any part reports a problem.
+            space: Tracks the free space on the disk of `ports`.
+            on_joined: Called with the cluster's id before the node stores any of its data.
+            on_failure: Called with an error that stops the node. Only the first error counts.
         """
         config = settings.now
         clock = ClusterClock(

@@ -1,10 +1,14 @@
-"""Whether a node has caught up: what load balancers and rolling restarts wait for.
+"""Decides whether a node has caught up, which load balancers and rolling restarts wait for.
 
-Alive is less (`health`): a node that just came back serves, but its replicas may lack what was
-written meanwhile, and stopping the next node then leaves partitions without a majority. Ready
-means: registered, its metadata applied, every replica that belongs here present, with a live
-leader, and at most LAG_MAX offsets behind it, which is also what a leadership needs to come home;
-and no problem lasts that the node knows of (`cluster.problems`).
+Being healthy is not enough. A restarted node serves at once, but its replicas may lack recent
+records. Stopping the next node at that point could leave partitions without a majority.
+
+A node is ready when:
+- It is registered and has applied the committed metadata.
+- Every replica placed on it exists and has a live leader.
+- Every replica is at most LAG_MAX offsets behind, which a preferred leader also needs before it
+  regains its leadership.
+- It has no current problem (`cluster.problems`).
 """
 
 from __future__ import annotations
@@ -23,7 +27,7 @@ from streamlog.node.parts import NodeParts
 
 
 class Phase(Enum):
-    """Where in its life a node is."""
+    """A stage in a node's life cycle."""
 
     STARTING = "starting"
     SERVING = "serving"
@@ -33,16 +37,15 @@ class Phase(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """The answer, with what it rests on."""
+    """The result of a readiness check."""
 
     reasons: tuple[str, ...]
-    """Why the node is not ready; none when it is."""
+    """The reasons why the node is not ready, or none if it is."""
     details: dict[str, Any]
-    """For people and programs; values of JSON."""
+    """The facts behind the result, as values that are serializable as JSON."""
 
     @property
     def ready(self) -> bool:
-        """Nothing speaks against it."""
         return not self.reasons
 
 
@@ -53,7 +56,7 @@ def judge(
     survey: Survey | None,
     problems: Mapping[str, str],
 ) -> Readiness:
-    """What is known of the node, judged; `survey` is there when `member` takes part."""
+    """Decide whether the node is ready. `parts` and `survey` may be None while it starts."""
     details: dict[str, Any] = {"node": node_id, "phase": phase.value, "problems": dict(problems)}
     reasons = list(problems.values())
     if phase is not Phase.SERVING or parts is None or survey is None:

@@ -1,6 +1,6 @@
-"""Server reflection: what `grpcurl` and its kind ask for to speak to a node without its protos.
+"""Implements gRPC server reflection, so that tools such as `grpcurl` need no proto files.
 
-Served under both names of the protocol, whose messages are the same on the wire.
+It is served under both names of the protocol, whose messages are identical on the wire.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ SERVICE_NAMES = (
 
 
 class Reflection:
-    """Answers for the services that are public."""
+    """Answers reflection requests about the public services."""
 
     def __init__(self, services: Sequence[str]) -> None:
-        """`services`: full names; their descriptors must be in protobuf's default pool."""
+        """`services` are full names whose descriptors must be in protobuf's default pool."""
         self._answers = reflection.ReflectionServicer(services)
 
     def services(self) -> Sequence[Service]:
-        """To be listened to."""
+        """Return the reflection services for the listeners."""
         return [Service(name, {}, {"ServerReflectionInfo": self._info}) for name in SERVICE_NAMES]
 
     async def _info(self, stream: ServerStream) -> None:

@@ -1,8 +1,9 @@
 """Counts the fields of a large request before it is parsed.
 
-Protobuf makes a hundred bytes of an empty entry's two, so a request within `message.bytes` could take
-gigabytes before its handler sees how many entries it has. Payloads are stepped over. Callers of an open
-cluster may do anything, and send what they always could.
+An empty entry takes two bytes on the wire but about a hundred once parsed. A request within
+`message.bytes` could therefore use gigabytes before its handler sees how many entries it has. The
+count skips payloads. It does not apply to callers without credentials, because those may do
+anything in an unsecured cluster anyway.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ FIELDS_PER_TURN: Final = 2_000
 
 
 async def check_fields(call: Call, request: bytes) -> None:
-    """Raises CallFailed."""
+    """Raise CallFailed if the request is malformed or has more than FIELDS_MAX fields."""
     if not has_credentials(call) or not call.method.startswith("/streamlog."):
         return  # Requests of logins, health and reflection repeat no field.
     kind = request_class(call.method).DESCRIPTOR

@@ -1,7 +1,7 @@
-"""What each part of a node is told of the node's settings, in one place.
+"""Derives the settings of replication and storage from a node's settings.
 
-Bounds that have no setting of their own follow from those that have, so that a small journal
-(tests, the simulator) gets small reserves.
+Limits without a setting of their own scale with the others, so that a small journal, as in tests
+and the simulator, gets small reserves.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _BLOCK_BYTES = 4096
 
 
 def replication_settings(config: NodeConfig) -> ReplicationSettings:
-    """For the groups and the streams between nodes. Raises StreamlogError(INVALID_CONFIG)."""
+    """Return the settings of Raft and its transport. Raises StreamlogError(INVALID_CONFIG)."""
     try:
         return ReplicationSettings(
             election_timeout_ms=config.election_timeout_ms,
@@ -31,7 +31,7 @@ def replication_settings(config: NodeConfig) -> ReplicationSettings:
 
 
 def store_settings(config: NodeConfig) -> StoreSettings:
-    """For the logs on disk."""
+    """Return the settings of the journal and the checkpoints."""
     journal = JournalSettings(
         file_bytes=config.journal_file_bytes // _BLOCK_BYTES * _BLOCK_BYTES,
         files_max=config.journal_files,

@@ -1,17 +1,15 @@
-"""What operators see of a node: its counters, a survey of its replicas, and their text form.
+"""Defines and collects a node's metrics, and generates the alerts and the dashboard.
 
-| module | what it is |
-|---|---|
-| `counters` | everything that is counted, made once for a node and handed to its parts |
-| `measured_disk` | the disk's operations, timed and counted on their way through |
-| `survey` | how the replicas of the node are, asked when somebody wants to know |
-| `catalog` | every metric: its name, kind, labels, meaning and what to do |
-| `samples`, `sources` | values of the catalog's metrics, taken from a node |
-| `exposition` | samples as Prometheus reads them |
-| `documentation` | the catalog as `docs/reference/metrics.md` |
-| `alerts`, `dashboard` | what is worth an alarm, and what a picture |
-| `monitoring_documentation` | those as `deploy/monitoring` and `docs/reference/alerts.md` |
+- `catalog` defines every metric with its name, kind, labels, meaning and advice.
+- `counters` holds the counters that the node passes to its parts.
+- `measured_disk` times the disk's durable operations.
+- `survey` collects the state of the node's replicas.
+- `sources` reads the node's parts into `samples`, and `exposition` formats those for Prometheus.
+- `alerts` and `dashboard` define the Prometheus rules and the Grafana panels.
+- `documentation` generates `docs/reference/metrics.md`.
+- `monitoring_documentation` generates `docs/reference/alerts.md` and files in `deploy/monitoring`.
 
-Whatever can be read from state is read at a scrape; only what would be lost is counted. A scrape
-takes numbers on the event loop, in slices, and makes text of them on the thread that serves it.
+A scrape reads values from the node's state where it can. Only events that leave no state are
+counted. The scrape collects numbers on the event loop, yielding at intervals, and formats them on
+the HTTP thread.
 """

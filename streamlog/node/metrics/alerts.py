@@ -1,7 +1,7 @@
-"""Every alert: when it fires, how urgent it is, and what to do.
+"""Defines every alert, with its condition, its severity and advice for operators.
 
-One list for Prometheus' rules, the dashboard and the page of alerts (`monitoring_documentation`).
-A cluster is a job of Prometheus, and a node an instance of it.
+`monitoring_documentation` generates the Prometheus rules and the reference page from this list. In
+Prometheus, each cluster is a job and each node is an instance.
 """
 
 from __future__ import annotations
@@ -11,32 +11,32 @@ from enum import StrEnum
 from typing import Final
 
 JOBS: Final = 'job=~".*streamlog.*"'
-"""Of a node that does not answer Prometheus knows nothing but its job."""
+"""Selects streamlog's nodes by job, because a node that is down exports no metrics to select by."""
 
 
 class Severity(StrEnum):
-    """Who is told, and when."""
+    """How urgently an operator must respond."""
 
     CRITICAL = "critical"
-    """Wake somebody: data is not served or is being lost, or one more failure does that."""
+    """Page someone. Data is unavailable or being lost, or will be after one more failure."""
     WARNING = "warning"
-    """On the next working day."""
+    """Respond on the next working day."""
 
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """One rule."""
+    """One alerting rule."""
 
     name: str
-    """Prometheus has it after "Streamlog"."""
+    """The name without its prefix "Streamlog"."""
     expression: str
     minutes: int
-    """For which it must hold."""
+    """How long the expression must hold before the alert fires."""
     summary: str
-    """May name labels of the expression's result: {instance}."""
+    """What is wrong. It may refer to labels of the expression's result, such as {instance}."""
     advice: str
     see: str
-    """A page of the documents and a heading there."""
+    """The page and the heading in the manual that explain what to do."""
 
 
 def _p99(metric: str) -> str:

@@ -1,11 +1,13 @@
-"""Every metric of a node: what it means, and what to do when it is high.
+"""Defines every metric of a node, with its meaning and advice for operators.
 
-One list for the scrape, the HELP lines and `docs/reference/metrics.md`; a sample of a name that is not here
-is a defect. Labels are bounded: topics (with the replicas of this node), nodes of the cluster,
-methods, reasons, kinds of work, and the 500 consumer groups and their 500 partitions with most lag
-and the 500 fullest queues (of those whose coordinator is this node); never clients.
+The scrape, its HELP lines, the dashboard's descriptions and `docs/reference/metrics.md` all use
+this list. Sampling a name that is not in it is a bug.
 
-Names follow Prometheus: base units, `_total` for counters.
+Labels have a bounded number of values: topics with a replica on this node, nodes, methods, error
+reasons and kinds of work, but never clients. Of what this node coordinates, only the 500 consumer
+groups and 500 partitions with the most lag and the 500 fullest queues get series.
+
+Names follow the conventions of Prometheus, with base units and `_total` for counters.
 """
 
 from __future__ import annotations
@@ -17,10 +19,10 @@ from typing import Final
 
 
 class Kind(Enum):
-    """How a metric's values are to be read."""
+    """The Prometheus type of a metric."""
 
     COUNTER = "counter"
-    """Only grows, from zero at the start of the node."""
+    """A value that only grows, usually from zero at the start of the node."""
     GAUGE = "gauge"
     HISTOGRAM = "histogram"
     """Counts below ascending bounds, and the sum of the values."""
@@ -30,14 +32,14 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class MetricInfo:
-    """One metric."""
+    """The definition of one metric."""
 
     name: str
     kind: Kind
     meaning: str
-    """One or two sentences."""
+    """What the metric measures."""
     advice: str
-    """What to do about it."""
+    """Which values need attention, and what to do about them."""
     labels: tuple[str, ...] = ()
 
 
@@ -47,7 +49,7 @@ GROUP: Final = ("group",)
 QUEUE: Final = ("queue",)
 QUEUES_SHOWN: Final = 500
 METADATA_TOPIC: Final = "(metadata)"
-"""Stands for the metadata's log where topics are told apart; no topic can have this name."""
+"""The value of the label `topic` for the metadata log. No topic can have this name."""
 
 _C, _G, _H, _S = Kind.COUNTER, Kind.GAUGE, Kind.HISTOGRAM, Kind.SUMMARY
 
@@ -936,9 +938,9 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
         ),
     ),
 )
-"""(title, metrics)."""
+"""The metrics, grouped under the headings of the reference page."""
 
 METRICS: Final = MappingProxyType(
     {metric.name: metric for _, metrics in SECTIONS for metric in metrics}
 )
-"""By name."""
+"""The metrics by name."""

@@ -1,4 +1,4 @@
-"""Everything that a node counts apart from what its parts keep anyway."""
+"""Holds the counters that belong to the whole node instead of to one of its parts."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from streamlog.partitions.counters import TrafficCounters
 
 
 class NodeCounters:
-    """Of one node, from its start to its stop, over all of its memberships."""
+    """The counters since the node started. They survive when its parts are recreated."""
 
     def __init__(self) -> None:
         self.traffic = TrafficCounters()
@@ -17,4 +17,4 @@ class NodeCounters:
         self.calls = CallCounters(self.traffic.refuse)
         self.loop_lag_ms = Histogram()
         self.connections = self.connections_max = 0
-        """Open ones, when somebody looked last, and how many there may be; 0: that is not known."""
+        """The open connections at the last check, and their limit. Both are 0 while unknown."""

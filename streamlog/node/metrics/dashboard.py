@@ -1,6 +1,7 @@
-"""The dashboard for Grafana: its panels, and their JSON.
+"""Defines the panels of the Grafana dashboard, and builds its JSON.
 
-Queries name metrics of the catalog; each is narrowed to the chosen cluster when it is written out.
+Each query is restricted to the selected cluster when the JSON is built. A panel's description is
+the catalog's text for the first metric in its query.
 """
 
 from __future__ import annotations
@@ -13,22 +14,22 @@ from streamlog.node.metrics.alerts import JOBS
 from streamlog.node.metrics.catalog import METRICS
 
 COLUMNS: Final = 24
-"""Of Grafana's grid."""
+"""The width of Grafana's grid."""
 _SOURCE: Final = {"type": "prometheus", "uid": "${datasource}"}
 _METRIC: Final = re.compile(r"\b(streamlog_\w+|process_\w+|up|ALERTS)\b(?:\{([^}]*)\})?")
 
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """One query."""
+    """A panel that shows one query."""
 
     title: str
     query: str
     legend: str = "{{instance}}"
     unit: str = "short"
-    """As Grafana names it."""
+    """Grafana's name for the unit."""
     is_trouble: bool = False
-    """Any value above 0 is."""
+    """Whether a value above 0 means trouble and is shown in red."""
 
 
 def _rate(metric: str, by: str = "instance") -> str:
@@ -121,11 +122,11 @@ GRAPHS: Final = {
         ),
     ),
 }
-"""By row."""
+"""The graphs, by the title of their row."""
 
 
 def dashboard() -> dict[str, Any]:
-    """What Grafana imports."""
+    """Return the dashboard in Grafana's import format."""
     panels: list[dict[str, Any]] = []
     filled = top = 0
 

@@ -33,7 +33,7 @@ These are the standard process metrics of `prometheus_client`, which come from t
 
 
 def render() -> str:
-    """The whole page."""
+    """Return the page as Markdown."""
     sections = [_section(title, metrics) for title, metrics in SECTIONS]
     return "\n".join([_HEAD, *sections, _PROCESS, _process(ProcessCollector(registry=None))])
 

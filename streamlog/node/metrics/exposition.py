@@ -1,8 +1,8 @@
-"""Samples in Prometheus' text form, through a registry that lives as long as one scrape.
+"""Formats samples in the Prometheus text format.
 
-Called on the thread that serves the scrape: it holds no state of the node, only numbers that were
-taken before. The registry is made anew each time, because it belongs to one node: several nodes
-live in one process in tests and in the simulator, where the library's global one would mix them.
+This runs on the HTTP thread, so it uses only finished samples and never the node's state. Each
+scrape creates its own registry. The library's global registry would mix up the nodes that share a
+process in tests and in the simulator.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from streamlog.node.metrics.samples import Distribution, Labels, Samples, Sums, 
 
 
 class SampleCollector(Collector):
-    """Gives a registry what was sampled, in the order of the catalog."""
+    """Passes samples to a Prometheus registry, in the order of the catalog."""
 
     def __init__(self, samples: Samples) -> None:
         self._samples = samples
 
     def collect(self) -> Iterator[Metric]:
-        """One family for each metric of the catalog, those without values too."""
+        """Yield a family for each metric in the catalog, even if it has no values."""
         for name, metric in METRICS.items():
             yield _family(metric, self._samples.values.get(name, {}))
 
 
 def render(samples: Samples, others: Sequence[Collector] = ()) -> bytes:
-    """The body of a scrape: the samples, and what other collectors give."""
+    """Return the body of a scrape, with the samples and the metrics of other collectors."""
     registry = CollectorRegistry(auto_describe=False)
     for collector in (SampleCollector(samples), *others):
         registry.register(collector)
@@ -45,7 +45,7 @@ def render(samples: Samples, others: Sequence[Collector] = ()) -> bytes:
 
 
 def help_text(metric: MetricInfo) -> str:
-    """What stands in the HELP line."""
+    """Return the text of the metric's HELP line."""
     return f"{metric.meaning} {metric.advice}"
 
 
@@ -84,5 +84,5 @@ def _numbers(values: dict[Labels, Value]) -> Iterable[tuple[Labels, float]]:
 
 
 def _bound(bound: float) -> str:
-    """As the label `le` has it."""
+    """Format a bucket's upper bound for the label `le`."""
     return "+Inf" if math.isinf(bound) else repr(bound)

@@ -1,10 +1,10 @@
-"""The disk port with a stop-watch: how long durable operations take, and which calls fail.
+"""Wraps the disk port to time its durable operations and to count their failures.
 
-It sits between a node and whatever disk it was given, so that neither the storage nor the disk
-knows of it, and both disks, the real and the simulated one, are measured alike. What is measured
-is what the node waits for: the time on the disk and the time until the loop hears of the result.
+The wrapper measures the real and the simulated disk in the same way, without involving the storage
+code. A duration is the time that the node waits, which includes the delay until the event loop
+receives the result.
 
-Invariant: it changes no call, no order, and no error.
+Invariant: the wrapper changes no call, no order of calls and no error.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ from replication.ports import Clock, Disk, File
 from streamlog.model.histogram import Histogram
 
 OPERATIONS: Final = ("journal", "direct", "sync", "directory")
-"""Durable operations: a flush of the journal, a large append straight to its segment, an fsync of
-a file, one of a directory."""
+"""The durable operations: a journal flush, a large append straight to its segment, an fsync of a
+file, and an fsync of a directory.
+"""
 
 
 class DiskCounters:
-    """Of one node."""
+    """The durations and failures of a node's durable operations."""
 
     def __init__(self) -> None:
         self.durable_ms = {operation: Histogram() for operation in OPERATIONS}
@@ -30,12 +31,11 @@ class DiskCounters:
 
 
 class MeasuredDisk:
-    """`replication.ports.Disk` on another one."""
+    """A `replication.ports.Disk` that records measurements of another disk in `counters`."""
 
     def __init__(self, disk: Disk, clock: Clock, counters: DiskCounters) -> None:
-        """`counters` is filled."""
         self._disk, self._clock, self._counters = disk, clock, counters
-        # Nothing to measure: no detour either.
+        # These operations are not measured, so they need no wrapper.
         self.list_directory = disk.list_directory
         self.make_directory = disk.make_directory
         self.rename = disk.rename
@@ -63,7 +63,7 @@ class MeasuredDisk:
 
 
 class _MeasuredFile:
-    """`replication.ports.File`; only what makes bytes durable takes the detour."""
+    """A `replication.ports.File` that times durable writes and passes other calls through."""
 
     def __init__(self, file: File, clock: Clock, counters: DiskCounters, durable: str) -> None:
         self._file, self._clock, self._counters = file, clock, counters
@@ -96,7 +96,7 @@ class _MeasuredFile:
 
 
 class _Watch:
-    """One operation, from now on."""
+    """Times one operation, starting at its creation."""
 
     __slots__ = ("_clock", "_counters", "_operation", "_since_ms")
 

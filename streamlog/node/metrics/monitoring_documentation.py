@@ -31,7 +31,7 @@ The thresholds suit most clusters, and you can change them in your copy. Accepta
 
 
 def files() -> dict[str, str]:
-    """Their texts by path."""
+    """Return the content of each generated file, by path."""
     return {
         "deploy/monitoring/alerts.yaml": _rules(),
         "deploy/monitoring/dashboard.json": json.dumps(dashboard(), indent=1) + "\n",

@@ -1,6 +1,6 @@
-"""Values of the catalog's metrics at one moment: plain numbers that nobody changes any more.
+"""Holds the values of the catalog's metrics at one moment.
 
-They are gathered on the event loop and handed to the thread that makes text of them.
+They are collected on the event loop and then passed, as plain numbers, to the HTTP thread.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ _MS = 1_000.0
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """Of a histogram; in base units."""
+    """The value of a histogram, in base units."""
 
     buckets: tuple[tuple[float, int], ...]
-    """(upper bound, values at or below it), ascending, the last bound infinite."""
+    """Ascending pairs of an upper bound and a cumulative count. The last bound is infinite."""
     total: float
 
 
 @dataclass(frozen=True, slots=True)
 class Sums:
-    """Of a summary; in base units."""
+    """The value of a summary, in base units."""
 
     count: int
     total: float
@@ -36,20 +36,20 @@ Labels = tuple[str, ...]
 
 
 class Samples:
-    """Values by metric and labels.
+    """The values of one scrape, by metric and labels.
 
-    Invariant: metrics are those of the catalog, with as many labels as it says.
+    Invariant: each metric is in the catalog, and has the number of labels that it declares.
     """
 
     def __init__(self) -> None:
         self.values: dict[str, dict[Labels, Value]] = {}
 
     def number(self, name: str, value: float, *labels: str) -> None:
-        """A counter or a gauge."""
+        """Record the value of a counter or a gauge."""
         self._put(name, value, labels, Kind.COUNTER, Kind.GAUGE)
 
     def milliseconds(self, name: str, histogram: Histogram, *labels: str) -> None:
-        """A histogram of milliseconds, told in seconds."""
+        """Record a histogram, converting milliseconds to seconds."""
         buckets = tuple((bound / _MS, count) for bound, count in histogram.cumulative())
         self._put(
             name,
@@ -60,7 +60,7 @@ class Samples:
         )
 
     def sums(self, name: str, count: int, total_ms: float, *labels: str) -> None:
-        """A summary of milliseconds, told in seconds."""
+        """Record a summary, converting milliseconds to seconds."""
         self._put(name, Sums(count, total_ms / _MS), labels, Kind.SUMMARY, Kind.SUMMARY)
 
     def _put(self, name: str, value: Value, labels: Labels, *kinds: Kind) -> None:

@@ -1,7 +1,7 @@
-"""Takes the samples of a node: reads what its parts keep and what was counted.
+"""Reads the state and the counters of a node's parts into samples.
 
-Each function reads one part and knows nothing of the others. All of them run on the event loop and
-only read, `prune` of topics that are gone apart.
+All functions run on the event loop. They change nothing, except that they prune the counters of
+deleted topics.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from streamlog.partitions.counters import TrafficCounters
 
 
 def sample_counters(samples: Samples, counters: NodeCounters) -> None:
-    """What is counted for the node as a whole, from its start on."""
+    """Sample the counters that belong to the whole node."""
     samples.milliseconds("streamlog_event_loop_lag_seconds", counters.loop_lag_ms)
     _sample_calls(samples, counters.calls)
     samples.number("streamlog_connections_open", counters.connections)
@@ -39,7 +39,7 @@ def sample_counters(samples: Samples, counters: NodeCounters) -> None:
     for (method, reason), count in sorted(traffic.refused.items()):
         samples.number("streamlog_node_errors_total", count, method, reason)
         failed_logins += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
-    # Told from 0 on: Prometheus sees no increase in a series that begins with a burst.
+    # Always report it, even as 0: Prometheus sees no increase in a series that begins with a burst.
     samples.number("streamlog_logins_failed_total", failed_logins)
     samples.milliseconds("streamlog_produce_latency_seconds", traffic.produce_ms)
     samples.milliseconds("streamlog_commit_latency_seconds", traffic.commit_ms)
@@ -55,7 +55,7 @@ def sample_counters(samples: Samples, counters: NodeCounters) -> None:
 
 
 def sample_certificates(samples: Samples, security: NodeSecurity) -> None:
-    """Nothing of a node without any."""
+    """Sample the expiry of the node's certificates, if it has any."""
     if expiry_ms := security.certificate_expires_at_ms:
         samples.number("streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000)
         samples.number("streamlog_certificate_renewal_due", security.renewal_due)
@@ -78,7 +78,7 @@ def sample_member(
     counters: NodeCounters,
     monotonic_ms: float,
 ) -> None:
-    """A node that takes part in its cluster; `config` holds its settings as they are now."""
+    """Sample the parts of a node that has joined its cluster. `config` is its current settings."""
     view = parts.cluster.view
     samples.number(
         "streamlog_node_info",
@@ -260,7 +260,7 @@ def _sample_groups(
     for cause, count in counters.rebalances.items():
         samples.number("streamlog_groups_rebalances_total", count, cause.name.lower())
     if report is None or not config.groups_survey_ms:
-        return  # What nobody looks at any more would stand still for ever.
+        return  # Without surveys, the values would be stale.
     for phase, count in report.phases.items():
         samples.number("streamlog_groups", count, phase.name.lower())
     for name, value in (

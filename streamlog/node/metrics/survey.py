@@ -1,11 +1,11 @@
-"""How the replicas of a node are, at one moment: asked by scrapes and by readiness.
+"""Collects the state of a node's replicas, for scrapes and readiness checks.
 
-The walk is sliced, since a node may hold ten thousand replicas and must answer heartbeats
-meanwhile; so what it says of two replicas may be some milliseconds apart.
+A node may hold ten thousand replicas and must keep answering heartbeats, so the survey yields to
+the event loop. Its parts may therefore be a few milliseconds apart.
 
-What a follower knows of its leader's log is the commit that the leader told last, in the term that
-the follower is in. A leader appends an entry of its own when it begins, so every follower hears of
-it soon; until then it does not know how far behind it is.
+A follower measures its lag against the last commit offset that its leader reported in the current
+term. Its lag is unknown until the first report. That comes soon, because a new leader appends an
+entry at once.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from streamlog.cluster.membership_steps import LAG_MAX
 from streamlog.storage.group.group_log import GroupLog
 
 GROUPS_AT_ONCE: Final = 200
-"""After so many the loop does other work first."""
+"""The number of Raft groups to visit before yielding to the event loop."""
 WORST_SHOWN: Final = 50
-"""Partitions that are named one by one."""
+"""The most partitions whose lag is reported individually."""
 
 PartitionKey = tuple[int, int]
-"""Topic id and number."""
+"""A topic id and a partition number."""
 
 
 @dataclass(slots=True)
 class Use:
-    """What the replicas of one topic take on this node's disk."""
+    """The disk usage of one topic's replicas on this node."""
 
     replicas: int = 0
     size_bytes: int = 0
@@ -43,10 +43,10 @@ class Use:
 
 @dataclass(slots=True)
 class Survey:
-    """Counts are of partitions with a replica on this node; the metadata is not among them.
+    """Counts the partition replicas on this node by state. The counts exclude the metadata.
 
     Invariant: a replica is counted in exactly one of `led`, `followed`, `without_leader` and
-    `failed`; `behind`, `unheard` and `installing` are of those that follow.
+    `failed`. `behind`, `unheard` and `installing` are subsets of `followed`.
     """
 
     led: int = 0
@@ -56,34 +56,34 @@ class Survey:
     without_leader: int = 0
     """No live leader is known, or the one here is not established yet."""
     failed: int = 0
-    """Stopped: the log is damaged, or a defect was met."""
+    """Stopped because of a damaged log or a bug."""
     installing: int = 0
     """Waiting for a snapshot install of the leader's log."""
     behind: int = 0
-    """More than LAG_MAX offsets behind the commit that the leader told."""
+    """More than LAG_MAX offsets behind the leader's reported commit offset."""
     unheard: int = 0
-    """The leader has not told yet how far it is."""
+    """Still waiting for the leader to report its commit offset."""
     under_replicated: int = 0
     """Led by this node, with another replica that is down, blank, or more than LAG_MAX behind."""
     missing: int = 0
     """Placed on this node and not created yet."""
     own_lag: dict[PartitionKey, int] = field(default_factory=dict)
-    """Offsets that a replica here lacks; only those that lack some."""
+    """The lag of each replica on this node that is behind."""
     lag_by_node: dict[NodeId, int] = field(default_factory=dict)
-    """Offsets that replicas on other nodes lack of what this node leads, by node."""
+    """The total lag of each other node in the partitions that this node leads."""
     lag_of_led: dict[PartitionKey, int] = field(default_factory=dict)
-    """The most that a replica of a partition led here lacks; only where one lacks some."""
+    """The lag of the slowest follower of each partition led here, if it is behind."""
     use_by_topic: dict[int, Use] = field(default_factory=dict)
     metadata_use: Use = field(default_factory=Use)
 
     @property
     def replicas(self) -> int:
-        """All that are here."""
+        """The number of replicas on this node."""
         return self.led + self.followed + self.without_leader + self.failed
 
 
 async def take_survey(groups: MultiRaft, cluster: Cluster, node_id: NodeId) -> Survey:
-    """Look at every replica once."""
+    """Survey every replica on this node."""
     survey = Survey()
     lost = {partition.group_id: None for partition in cluster.lost_replicas}
     live = groups.live_nodes()
@@ -109,7 +109,7 @@ async def take_survey(groups: MultiRaft, cluster: Cluster, node_id: NodeId) -> S
 
 
 def worst(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
-    """The partitions that lack most, most first, WORST_SHOWN at most."""
+    """Return up to WORST_SHOWN partitions in descending order of lag."""
     return heapq.nlargest(WORST_SHOWN, lags.items(), key=lambda item: (item[1], item[0]))
 
 
@@ -139,7 +139,7 @@ def _look_at_own_lag(group: Group, key: PartitionKey, survey: Survey) -> None:
 
 
 def lag_of(group: Group) -> int | None:
-    """Offsets of the leader's commit that a follower lacks; None while it was not told."""
+    """Return how many committed offsets a follower lacks, or None if it does not know yet."""
     heard = group.heard_commit
     if heard is None or heard[0] != group.term:
         return None

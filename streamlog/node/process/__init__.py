@@ -1,4 +1,10 @@
-"""Runs a node as an operating system process: its settings, its log, its signals and its end.
+"""Runs a node as an operating system process.
 
-The rest of `streamlog.node` reaches the world only through ports, so that the simulator can run it.
+The rest of `streamlog.node` does I/O only through ports, so that the simulator can run it.
+
+- `life_cycle` runs a node on the real ports, reloads its settings, and explains why it stopped.
+- `resolved_settings` merges options, environment variables and the configuration file.
+- `setting_names` names each setting's option and variable.
+- `named_files` checks the files that the settings name.
+- `logs` writes the process's log.
 """

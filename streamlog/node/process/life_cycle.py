@@ -1,4 +1,4 @@
-"""One node on the real ports, from its start to its end, and what its end is called."""
+"""Runs one node on the real ports until it stops, and explains a failure to the operator."""
 
 from __future__ import annotations
 
@@ -46,14 +46,15 @@ if TYPE_CHECKING:
 
 READY_LOOK_S: Final = 0.5
 CONNECTIONS_LOOK_S: Final = (1.0, 10.0)
-"""Least and longest pause between two looks at the connections. It grows with their number, so that
-looking takes about a hundredth of the time."""
+"""The shortest and the longest pause between two counts of the connections. Within these bounds,
+the pause adapts so that counting takes about 1% of the time.
+"""
 
 _LOG = logging.getLogger(__name__)
 
 
 class NodeEnded(Exception):
-    """The node could not start, or could not go on; the message says why, for people."""
+    """The node could not start or continue. The message explains why to the operator."""
 
 
 async def serve(
@@ -64,9 +65,10 @@ async def serve(
     connections_max: int = CONNECTIONS_MAX,
     on_failure: Callable[[], None] = lambda: None,
 ) -> None:
-    """Run a node until `stop`; SIGHUP makes it take over what `reread` says. Raises NodeEnded.
+    """Run a node until `stop` is set. Raises NodeEnded.
 
-    `on_failure` is called when the node has failed for good, before it is stopped.
+    On SIGHUP, the node applies the settings that `reread` returns. `on_failure` is called when the
+    node has failed permanently, before it is stopped.
     """
     while True:
         try:
@@ -132,7 +134,7 @@ async def _serve(
 
 
 def _check_audit_file(path: str, data_directory: Path) -> None:
-    """Before it is made: with it a new data directory would not be blank."""
+    """Refuse an audit file in the data directory, where it would make a new one look used."""
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
         why = f"lies in the data directory {data_directory}; choose a place outside of it"
         raise unusable("audit.file", path, why)
@@ -153,7 +155,7 @@ def _warn_if_open(config: NodeConfig) -> None:
 
 
 def _reload(node: Node, certificates: Certificates, reread: Callable[[], NodeConfig]) -> None:
-    """Take over changed settings, or none when anything is wrong with them."""
+    """Reload the certificates and apply changed settings. If any setting is invalid, apply none."""
     certificates.reload_soon()
     try:
         change = node.settings.apply(reread())
@@ -169,8 +171,10 @@ def _reload(node: Node, certificates: Certificates, reread: Callable[[], NodeCon
 async def _operations(
     node: Node, config: NodeConfig, clock: Clock, certificates: Certificates
 ) -> AsyncIterator[None]:
-    """Answer operators from before the start to after the stop, if the node shall. Raises OSError
-    when the address can not be bound."""
+    """Run the operations HTTP server, if it is configured, around the node's start and stop.
+
+    Raises OSError if its address cannot be bound.
+    """
     address = split_address(config.operations_bind)
     if address is None:
         yield
@@ -206,7 +210,7 @@ def _process_metrics() -> list[Collector]:
 async def _watch_connections(
     node: Node, watch: ConnectionWatch, disk: RealDisk, network: NodeNetwork
 ) -> None:
-    """Look now and then."""
+    """Count the open connections periodically and pass the result to `watch`."""
     loop = asyncio.get_running_loop()
     while True:
         began_s, connections = loop.time(), node.counters.connections
@@ -225,9 +229,9 @@ async def _run(
     on_failure: Callable[[], None],
     **watching: Coroutine[Any, Any, None],
 ) -> None:
-    """Start, wait for a reason to stop, stop. Raises what made the node fail.
+    """Start the node, wait for a reason to stop, and stop it.
 
-    `end` returns that; `watching` run all the time.
+    If `end` returns an error, that error is raised. The `watching` coroutines run throughout.
     """
     starting = asyncio.ensure_future(node.start())
     stopping = asyncio.ensure_future(stop.wait())
@@ -250,7 +254,7 @@ async def _run(
         for waiter in waiters:
             waiter.cancel()
         await asyncio.wait(waiters)
-        if starting.cancelled() or starting.exception() is None:  # else it was never there
+        if starting.cancelled() or starting.exception() is None:  # Otherwise it never started.
             _LOG.info("node_stopping")
         await node.stop()
     if failing.done() and not failing.cancelled():
@@ -259,7 +263,7 @@ async def _run(
 
 
 async def _end_of(node: Node, disk: RealDisk) -> Exception:
-    """Returns, once the node can not go on, the reason."""
+    """Wait until the node fails or loses its directory lock, and return the reason."""
     ends = [asyncio.ensure_future(node.failed()), asyncio.ensure_future(disk.lost_lock())]
     try:
         done, _ = await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
@@ -270,7 +274,7 @@ async def _end_of(node: Node, disk: RealDisk) -> Exception:
 
 
 async def _tell_when_ready(node: Node) -> None:
-    """To a supervisor that waits for it: what starts after this one finds a node that serves."""
+    """Notify the service manager once the node is ready, so that dependent services can start."""
     if supervisor_listens():
         while not await is_ready(node):
             await asyncio.sleep(READY_LOOK_S)
@@ -278,7 +282,7 @@ async def _tell_when_ready(node: Node) -> None:
 
 
 def reason_of(error: Exception, config: NodeConfig, data_directory: Path) -> str:
-    """What to tell the operator."""
+    """Return a message that explains the error to the operator."""
     if isinstance(error, StreamlogError):
         return error.message
     if not isinstance(error, OSError):
@@ -296,7 +300,7 @@ def reason_of(error: Exception, config: NodeConfig, data_directory: Path) -> str
 
 
 def _address(error: OSError, config: NodeConfig) -> str:
-    """The address that could not be bound, and the setting when it is not the first one."""
+    """Return the address that could not be bound, with its setting unless that is `bind`."""
     if not isinstance(error.filename, str) or error.filename == config.bind:
         return config.bind
     if error.filename == config.operations_bind:

@@ -1,12 +1,12 @@
-"""The log of a server process: one event a line, to standard error, never blocking the loop.
+"""Writes a server's log to standard error, one event per line, without blocking the event loop.
 
-Node code uses the standard library's logging with an event's name as the message and its values
-in `extra`. Here they are made JSON, or readable text, on a thread of their own; when that thread
-falls behind by EVENTS_WAITING_MAX events, further ones are counted and dropped, since a terminal
-that nobody reads must not stop a node.
+Node code uses the standard `logging` module, with the event's name as the message and its fields in
+`extra`. A separate thread formats them as JSON or text. If that thread falls EVENTS_WAITING_MAX
+events behind, further events are counted and dropped, because a blocked terminal must not stop a
+node.
 
-No code logs a secret on purpose. Against a slip, values are redacted by their names, and tokens,
-private keys and the passwords in URLs by their shape, also in tracebacks.
+No code logs a secret on purpose. As a safeguard, fields are redacted by name. Tokens, private keys
+and passwords in URLs are also redacted by pattern, even in tracebacks.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ STOP_TIMEOUT_SECONDS = 5.0
 _NOT_VALUES: Final = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
 """Attributes of a log record that did not come from `extra`."""
 _COLORS: Final = {"debug": 32, "info": 32, "warning": 33, "error": 31, "critical": 31}
-"""Of a terminal, by level."""
+"""The ANSI color code of each level."""
 _SECRET_NAME = re.compile(
     r"(password|secret|token|token.hash|authorization|credentials?|jwt|salt"
     r"|(api|private|stored|server|session|decoy).key)$",
@@ -43,7 +43,7 @@ _SECRET_TEXT = re.compile(
 
 
 class _DroppingHandler(QueueHandler):
-    """Hands records over as they are, and drops them when the queue is full."""
+    """Queues log records without formatting them, and drops them when the queue is full."""
 
     def __init__(self, waiting: queue.Queue[Any]) -> None:
         super().__init__(waiting)
@@ -60,7 +60,7 @@ class _DroppingHandler(QueueHandler):
 
 
 class _PatientListener(QueueListener):
-    """Ends also when the queue is full, as long as the output moves at all."""
+    """A listener that can stop while the queue is full, provided that the output drains."""
 
     def __init__(self, waiting: queue.Queue[Any], output: logging.Handler) -> None:
         super().__init__(waiting, output)
@@ -71,7 +71,7 @@ class _PatientListener(QueueListener):
 
 
 class EventFormatter(logging.Formatter):
-    """An event as one JSON object, or as text for people, with the traceback below it."""
+    """Formats an event as one JSON object, or as a line of text followed by any traceback."""
 
     def __init__(self, node_id: int, *, as_json: bool, colored: bool = False) -> None:
         super().__init__()
@@ -100,7 +100,7 @@ class EventFormatter(logging.Formatter):
 
 
 def redacted(value: Any) -> Any:
-    """Without what is named like a secret, or looks like a token, a key, or the login in a URL."""
+    """Return the value without secret fields, tokens, private keys and logins in URLs."""
     match value:
         case str():
             return _redacted_text(value)
@@ -122,17 +122,20 @@ def _redacted_text(text: str) -> str:
 
 
 def _text(value: object) -> str:
-    """In quotes where it would not be one word."""
+    """Format a field's value, with quotes unless it is a single word."""
     plain = isinstance(value, str) and value.isprintable() and not set(value) & set(" =\"'")
     return str(value) if plain else repr(value)
 
 
 class Logs:
-    """Logging that was set up; `close` writes what is waiting."""
+    """Sets up the process's logging. Call `close` to flush it."""
 
     def __init__(self, format_: str, level: str, node_id: int, *, of_grpc: bool = False) -> None:
-        """Send every logger's events of at least this level ("debug" to "error") to standard
-        error, as "text" or "json". `of_grpc`: also the handshakes that fail at gRPC's listeners."""
+        """Send all events of `level` ("debug" to "error") and above to standard error.
+
+        `format_` is "text" or "json". With `of_grpc`, failed handshakes at gRPC's listeners are
+        logged too.
+        """
         self._of_grpc = ExitStack()
         if of_grpc:
             self._of_grpc.enter_context(handshake_failures_logged())
@@ -149,7 +152,7 @@ class Logs:
         self._listener.start()
 
     def close(self) -> None:
-        """Write what is waiting, and stop."""
+        """Write the queued events and stop the thread."""
         self._of_grpc.close()
         root = logging.getLogger()
         if self._handler.dropped:

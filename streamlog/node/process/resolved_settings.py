@@ -1,16 +1,17 @@
-"""The settings in force of a node, each with who said so.
+"""Resolves a node's settings from all sources, and records where each value came from.
 
-In falling order of precedence: the command line (`--election-timeout-ms 500`), the environment
-(`STREAMLOG_ELECTION_TIMEOUT_MS=500`), a TOML file (`election.timeout.ms = 500`), the default.
-`streamlog server` starts a node by them and reads them again on SIGHUP; `streamlog config show`
-prints them. In the file, tables join their keys with dots:
+Options (`--election-timeout-ms 500`) override environment variables
+(`STREAMLOG_ELECTION_TIMEOUT_MS=500`). Those override the TOML file (`election.timeout.ms = 500`),
+which overrides the defaults. `streamlog server` resolves the settings at its start and on SIGHUP,
+and `streamlog config show` prints them. In the file, a table's name is a prefix of its keys:
 
-node.id = 2
-controllers = ["1@10.0.0.1:9092", "2@10.0.0.2:9092"]
-[election.timeout]
-ms = 900
+    node.id = 2
+    controllers = ["1@10.0.0.1:9092", "2@10.0.0.2:9092"]
 
-Invariant: `resolve` depends on nothing but its arguments and the content of the file.
+    [election.timeout]
+    ms = 900
+
+Invariant: `resolve` depends only on its arguments and the content of the file.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ OTHER_VARIABLES: Final = frozenset(
         "NODE_CERTS_DIR",
     )
 )
-"""Variables of the command line that are no settings of a node."""
+"""The command line's environment variables that are not settings of a node."""
 
 
 class Origin(NamedTuple):
@@ -78,7 +79,7 @@ DEFAULT: Final = Origin("default")
 
 @dataclass(frozen=True, slots=True)
 class ResolvedSetting:
-    """A setting in force. `value` is text as operators write it."""
+    """A setting's effective value, as text in the form that operators write."""
 
     key: str
     value: str
@@ -87,7 +88,7 @@ class ResolvedSetting:
 
     @property
     def changed(self) -> bool:
-        """Somebody gave it a value that is not its default."""
+        """Whether the setting was explicitly given a value other than its default."""
         return self.origin != DEFAULT and self.value != self.default
 
 
@@ -106,14 +107,14 @@ class ResolvedSettings:
 def resolve(
     flags: Mapping[str, str], environment: Mapping[str, str], file: Path | None
 ) -> ResolvedSettings:
-    """The settings in force, read anew.
+    """Read and merge the settings.
 
     Args:
-        flags: Text by key of the options that were given.
-        environment: Empty variables count as absent.
+        flags: The text of each given option, by setting.
+        environment: The environment variables. Empty ones count as absent.
         file: A TOML file, or None.
 
-    Raises CommandFailed with the value, what is allowed, and where the value was written.
+    Raises CommandFailed, which names the invalid value, the allowed values and the value's origin.
     """
     texts, origins = _gather(flags, environment, file)
     try:
@@ -192,7 +193,7 @@ def _file_problems(
 
 
 def unknown_variables(environment: Mapping[str, str]) -> list[str]:
-    """What to say about variables that look like settings and are none."""
+    """Return notes about environment variables that look like settings but are not."""
     known = [variable_of(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS]
     notes = []
     if environment.get("STREAMLOG_BOOTSTRAP", "").lower() in {"true", "1", "yes", "on"}:
@@ -242,7 +243,7 @@ def _gather(
 
 
 def _told(error: StreamlogError, origins: Mapping[str, Origin]) -> str:
-    """The message, with where the value was written or can be."""
+    """Return the error's message with the value's origin, or with the ways to set it."""
     key = error.metadata.get("key", "")
     if key in origins:
         return f"{error.message} (from {origins[key]})"
@@ -252,7 +253,7 @@ def _told(error: StreamlogError, origins: Mapping[str, Origin]) -> str:
 
 
 def read_file(path: Path) -> dict[str, str]:
-    """Text by key of a TOML file. Raises CommandFailed."""
+    """Return the text of each setting in a TOML file. Raises CommandFailed."""
     try:
         return _texts(path, read_toml(path))
     except UnusableFile as error:

@@ -2,20 +2,21 @@
 
 ENVIRONMENT_PREFIX = "STREAMLOG_"
 FORMER_VARIABLES = {"new.cluster": "STREAMLOG_SERVER_BOOTSTRAP"}
-"""Of settings whose key changed, by key. STREAMLOG_BOOTSTRAP is where clients find the cluster: a
-node in the same shell must not take that address for its own flag."""
+"""The old variables of renamed settings. STREAMLOG_BOOTSTRAP is not among them, because it holds
+the address for clients, which a node in the same shell must not read as a setting.
+"""
 
 
 def flag_of(key: str) -> str:
-    """The command-line option of a setting."""
+    """Return the command-line option of a setting."""
     return "--" + key.replace(".", "-").replace("_", "-")
 
 
 def variable_of(key: str) -> str:
-    """The environment variable of a setting."""
+    """Return the environment variable of a setting."""
     return ENVIRONMENT_PREFIX + key.replace(".", "_").replace("-", "_").upper()
 
 
 def text_of(value: bool | int | str) -> str:
-    """As a setting's text."""
+    """Format a value as the text of a setting."""
     return str(value).lower() if isinstance(value, bool) else str(value)

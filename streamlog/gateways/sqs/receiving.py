@@ -134,10 +134,12 @@ async def _receive_message(call: Call) -> Result:
     finally:
         for wait in waits:
             wait.cancel()
-    return {"Messages": [_told(call, queue, each, system, wanted) for each in found] or None}
+    return {
+        "Messages": [_message_result(call, queue, each, system, wanted) for each in found] or None
+    }
 
 
-def _told(
+def _message_result(
     call: Call, queue: Resource, received: Received, system: set[str], wanted: set[str]
 ) -> Result:
     """Return a received message as ReceiveMessage reports it, with the requested attributes."""

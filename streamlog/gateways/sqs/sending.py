@@ -76,10 +76,12 @@ def _message(call: Call, queue: Resource, given: Parameters) -> Delayed:
 
 async def _send(call: Call, queue: Resource, messages: list[Delayed]) -> list[Result | Failure]:
     outcomes = zip(messages, await call.store.writer.send(queue, messages), strict=True)
-    return [_told(each[0], sent) if isinstance(sent, Sent) else sent for each, sent in outcomes]
+    return [
+        _send_result(each[0], sent) if isinstance(sent, Sent) else sent for each, sent in outcomes
+    ]
 
 
-def _told(message: Message, sent: Sent) -> Result:
+def _send_result(message: Message, sent: Sent) -> Result:
     trace = message.system.get(TRACE)
     system = {TRACE: Attribute("String", trace.encode())} if trace else {}
     return {

@@ -2,7 +2,7 @@
 
 Work that takes time (pages, reads of records, logins) runs in `Turns`. Each caller may run a few
 tasks at once, and waits only behind its own work. Stored items (sessions, surveys, cursors) have a
-limit. At that limit, `first_to_go` picks an entry of the caller who holds the most.
+limit. At that limit, `key_to_evict` picks an entry of the caller who holds the most.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class Turns:
                 del self._lengths[key], self._lines[key]
 
 
-def first_to_go(owners: Mapping[KeyT, Caller]) -> KeyT:
+def key_to_evict(owners: Mapping[KeyT, Caller]) -> KeyT:
     """Return the first key of the browser with the most keys, of the account with the most keys."""
     ((account, _),) = Counter(owner.account for owner in owners.values()).most_common(1)
     ((caller, _),) = Counter(

@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar
 
 from streamlog.client import CallPolicy, Client, Security
 from streamlog.model.access.entries import USER
-from streamlog.tools.console.fairness import NOBODY, Caller, first_to_go
+from streamlog.tools.console.fairness import NOBODY, Caller, key_to_evict
 from streamlog.tools.console.search import Remaining
 from streamlog.tools.console.surveys import Surveys
 
@@ -49,7 +49,7 @@ class Kept(Generic[T]):
         name = secrets.token_urlsafe(9)
         self._values[name], self._owners[name] = value, owner
         if len(self._values) > KEPT_MAX:
-            self.take(first_to_go(self._owners))
+            self.take(key_to_evict(self._owners))
         return name
 
     def get(self, name: str) -> T | None:
@@ -129,7 +129,7 @@ class Sessions:
         if len(own) > USER_SESSIONS_MAX:
             await self.log_out(own[0])
         elif len(owners) > SESSIONS_MAX:
-            await self.log_out(first_to_go(owners))
+            await self.log_out(key_to_evict(owners))
         return cookie
 
     async def log_out(self, cookie: str) -> None:

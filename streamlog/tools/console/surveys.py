@@ -16,7 +16,7 @@ from math import inf
 from typing import Any, Final, Generic, TypeVar
 
 from streamlog.client import ClientError
-from streamlog.tools.console.fairness import NOBODY, Caller, TooBusy, first_to_go
+from streamlog.tools.console.fairness import NOBODY, Caller, TooBusy, key_to_evict
 
 T = TypeVar("T")
 
@@ -98,7 +98,7 @@ class Surveys:
         survey.is_shared |= survey.owner != caller
         self._by_key[key] = survey
         if len(self._by_key) > SURVEYS_MAX:
-            self._drop(first_to_go({key: each.owner for key, each in self._by_key.items()}))
+            self._drop(key_to_evict({key: each.owner for key, each in self._by_key.items()}))
         return survey
 
     def forget(self, caller: Caller) -> None:

@@ -130,7 +130,9 @@ class Survey:
         cluster = await self.ask(CLUSTER, self.admin.describe_cluster)
         if cluster is None and all(gap.cause is not Cause.RIGHTS for gap in self.gaps):
             return Facts(self._now_ms, gaps=tuple(self.gaps))
-        facts, principal = await asyncio.gather(self.nodes(cluster), self._rights(cluster))
+        facts, principal = await asyncio.gather(
+            self.nodes(cluster), self._check_permissions(cluster)
+        )
         groups, (queues, dead) = await asyncio.gather(self._groups(), self._queues())
         behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
         described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
@@ -167,7 +169,7 @@ class Survey:
         count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
         return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
 
-    async def _rights(self, cluster: ClusterDescription | None) -> str:
+    async def _check_permissions(self, cluster: ClusterDescription | None) -> str:
         """Return the caller's principal, and record a gap if it may not describe everything.
 
         Listings silently omit what a user may not see, so no other request would reveal that.

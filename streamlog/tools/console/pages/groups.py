@@ -94,8 +94,8 @@ async def reset(visit: Visit) -> Response:
     places = (word.split("/") for word in visit.form["offsets"].split())
     offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in places}
     await visit.admin.reset_group_offsets(name, offsets)
-    told = f"The group was reset in {counted(len(offsets), 'partition')}."
-    return visit.done(told, "/group", group=name)
+    notice = f"The group was reset in {counted(len(offsets), 'partition')}."
+    return visit.done(notice, "/group", group=name)
 
 
 async def _held_record(visit: Visit, stall: Stall) -> Survey[ConsumerRecord | None] | None:

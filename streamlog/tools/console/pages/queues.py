@@ -68,8 +68,8 @@ async def create(visit: Visit) -> Response:
         from_end=form["start"] == "end",
         create_topic=not named_topic,
     )
-    told = f"Queue {name} was created." if is_new else f"Queue {name} exists already."
-    return visit.done(told, "/queue", queue=name)
+    notice = f"Queue {name} was created." if is_new else f"Queue {name} exists already."
+    return visit.done(notice, "/queue", queue=name)
 
 
 async def one_queue(visit: Visit) -> Response:
@@ -149,8 +149,8 @@ async def redrive(visit: Visit) -> Response:
         raise TimeoutError(
             f"the redrive did not finish within {REDRIVE_S} s; the list shows the remaining dead letters"
         ) from None
-    told = f"Redrove {counted(count, 'dead letter')}."
-    return visit.done(told, visit.path, queue=name, error=error)
+    notice = f"Redrove {counted(count, 'dead letter')}."
+    return visit.done(notice, visit.path, queue=name, error=error)
 
 
 async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:

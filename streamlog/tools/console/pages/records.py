@@ -112,8 +112,8 @@ async def produce(visit: Visit) -> Response:
     key, partition = form["key"].encode() or None, form.number("partition")
     async with visit.client.producer(delivery_timeout_ms=PRODUCE_MS) as producer:
         at = await producer.send(topic, value, key=key, headers=headers, partition=partition)
-    told = f"The record is stored in partition {at.partition} at offset {at.offset}."
-    return visit.done(told, "/topic", topic=topic)
+    notice = f"The record is stored in partition {at.partition} at offset {at.offset}."
+    return visit.done(notice, "/topic", topic=topic)
 
 
 def _filter(visit: Visit) -> Filter:

@@ -130,8 +130,8 @@ async def alter(visit: Visit) -> Response:
             config={key: text for key, text in changed.items() if text},
             unset=[key for key, text in changed.items() if not text],
         )
-    told = f"Saved: {', '.join(changed)}." if changed else "Nothing was changed."
-    return visit.done(told, visit.path, topic=name)
+    notice = f"Saved: {', '.join(changed)}." if changed else "Nothing was changed."
+    return visit.done(notice, visit.path, topic=name)
 
 
 async def add_partitions(visit: Visit) -> Response:

@@ -68,13 +68,13 @@ def implied(config: Settings) -> dict[str, str]:
     if config["bind.protocol"] == "auto":
         values["bind.protocol"] = GRPC_TLS if values["tls.cert.file"] else GRPC
     if config["authentication"] == "auto":
-        closed = (
+        needs_login = (
             config["admin.password.file"]
             or config["oidc.issuer"]
             or values.get("bind.protocol", config["bind.protocol"]) != GRPC
             or any(each.protocol in MUTUAL_TLS for each in config["listeners"])
         )
-        values["authentication"] = "required" if closed else "off"
+        values["authentication"] = "required" if needs_login else "off"
     return values
 
 
@@ -99,7 +99,7 @@ def check_security(config: Settings) -> None:
         _check_exposure(config)
 
 
-def missing_to_be_closed(config: Settings) -> list[str]:
+def missing_to_be_secured(config: Settings) -> list[str]:
     """Return the settings that the node still needs to be secured. The list is empty if it is.
 
     Clear text on loopback is acceptable, because it stays on the machine and its callers must still
@@ -135,7 +135,7 @@ def _require(config: Settings, key: str, value: object, needed: tuple[str, ...])
 
 def _check_exposure(config: Settings) -> None:
     loopback = "a loopback address (127.0.0.0/8, ::1, localhost)"
-    missing = missing_to_be_closed(config)
+    missing = missing_to_be_secured(config)
     for each in config.client_listeners:
         if missing and not is_loopback(host_of(each.bind)):
             raise refusal(

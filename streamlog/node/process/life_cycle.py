@@ -35,7 +35,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import port_of, split_address
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.settings.security import missing_to_be_closed
+from streamlog.model.settings.security import missing_to_be_secured
 from streamlog.node.connection_watch import ConnectionWatch
 from streamlog.node.node import Node, build_node
 from streamlog.node.operations import Operations, is_ready
@@ -146,7 +146,7 @@ def _is_removed(node: Node, node_id: int) -> bool:
 
 
 def _warn_if_open(config: NodeConfig) -> None:
-    if missing := missing_to_be_closed(config):
+    if missing := missing_to_be_secured(config):
         note = (
             "whoever reaches this node may read and change everything;"
             " `streamlog cluster status` names the next step"

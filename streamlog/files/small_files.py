@@ -47,7 +47,7 @@ class UnusableFile(ValueError):
     def about(self, name: object) -> str:
         """Return the whole sentence."""
         if isinstance(self.__cause__, OSError):
-            return f"can not read {name}: {self.__cause__.strerror}"
+            return f"cannot read {name}: {self.__cause__.strerror}"
         return f"{name} {self}"
 
 
@@ -70,7 +70,7 @@ def read_bytes(path: Path, *, bytes_max: int = BYTES_MAX, pipe: bool = False) ->
         with path.open("rb") as file:
             return read_stream(file, bytes_max=bytes_max), mode
     except OSError as error:
-        raise UnusableFile(f"can not be read: {error.strerror}") from error
+        raise UnusableFile(f"cannot be read: {error.strerror}") from error
 
 
 def read_stream(file: BinaryIO, *, bytes_max: int = BYTES_MAX) -> bytes:

@@ -119,7 +119,7 @@ class CorruptFrame(Exception):
 
     def __init__(self, position: int, detail: str) -> None:
         self.position, self.detail = position, detail
-        super().__init__(f"no sound frame at byte {position}: {detail}")
+        super().__init__(f"no valid frame at byte {position}: {detail}")
 
 
 class BatchHeader(NamedTuple):

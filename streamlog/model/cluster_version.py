@@ -33,5 +33,5 @@ NEWEST: Final = 6
 
 def version_needed(what: str, needed: int, has: int) -> str:
     """Return the message that refuses a feature. `what` names the feature in the plural."""
-    how = "upgrade all nodes, then `streamlog cluster raise-version`"
+    how = "upgrade all nodes, then run `streamlog cluster raise-version`"
     return f"{what} need cluster version {needed}, and the cluster has {has}: {how}"

@@ -29,7 +29,7 @@ def check_not_internal(name: str) -> None:
     if is_internal(name):
         raise StreamlogError(
             Reason.INTERNAL_TOPIC,
-            f"topic {name[:249]!a} is the cluster's own: names that begin with"
-            f" {INTERNAL_PREFIX!r} can not be created, changed, written to or deleted by users",
+            f"topic {name[:249]!a} is reserved: users cannot create, change, write to or delete"
+            f" a topic whose name begins with {INTERNAL_PREFIX!r}",
             {"topic": name[:249]},
         )

@@ -73,7 +73,9 @@ def _snappy(payload: bytes, bytes_max: int) -> bytes:
 def _lz4(payload: bytes, bytes_max: int) -> bytes:
     from cramjam import lz4
 
-    _require(payload.startswith(_LZ4_MAGIC) and len(payload) > 6, "the records are no lz4 frame")
+    _require(
+        payload.startswith(_LZ4_MAGIC) and len(payload) > 6, "the records are not an lz4 frame"
+    )
     flags, block_bytes_max = payload[4], 256 << 2 * (payload[5] >> 4 & 7)
     _require(flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary")
     # Flags 0x08, 0x10 and 0x04 add the content's size, a checksum of each block, and one of all.
@@ -91,7 +93,7 @@ def _lz4(payload: bytes, bytes_max: int) -> bytes:
 
 
 def _zstd(payload: bytes, bytes_max: int) -> bytes:
-    _require(payload.startswith(ZSTD_MAGIC), "the records are no zstd frame")
+    _require(payload.startswith(ZSTD_MAGIC), "the records are not a zstd frame")
     frame = zstandard.get_frame_parameters(payload)
     if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
         _check_size(frame.content_size, bytes_max)

@@ -39,12 +39,12 @@ _UNIT_MS: Final = {
 AGO: Final = re.compile(r"-((?:[0-9]{1,9}(?:ms|[smhdw]))+)")
 _PART: Final = re.compile(r"([0-9]+)(ms|[smhdw])")
 TIMES: Final = (
-    "-15m, -2h or -1d12h (so long ago), 2026-01-31, 2026-01-31T12:00 (local time; a Z or +02:00"
-    " behind it is its zone), @1767225600000 (Unix milliseconds) or @now"
+    "-15m, -2h or -1d12h (that long ago), 2026-01-31, 2026-01-31T12:00 (local time, unless a zone"
+    " such as Z or +02:00 follows), @1767225600000 (Unix milliseconds) or @now"
 )
 PLACES: Final = (
-    "start, end, an offset, -N (the last N records of each partition) or a time; earliest, beginning"
-    f" and oldest are start, latest and newest are end; times are {TIMES}"
+    "start, end, an offset, -N (the last N records of each partition) or a time. The words earliest,"
+    f" beginning and oldest mean start, and latest and newest mean end. Times are written as {TIMES}"
 )
 
 Zoned = Callable[[datetime], datetime]
@@ -94,7 +94,7 @@ def read_time(field: str, text: str, now_ms: int, zoned: Zoned) -> int:
             moment = datetime.fromisoformat(written)
             found = int((moment if moment.tzinfo else zoned(moment)).timestamp() * 1_000)
     if found is None or not 0 <= found <= TIME_MS_MAX:
-        raise ValueError(f"{field} {text!r} is no time: {TIMES}")
+        raise ValueError(f"{field} {text!r} is not a time. Use {TIMES}")
     return found
 
 

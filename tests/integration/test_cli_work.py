@@ -718,7 +718,7 @@ def test_what_a_terminal_is_told(shell: Shell) -> None:
         ("produce typed -f %z", 2, "%z is unknown; known are %k key"),
         ("produce typed -f %v -k x", 2, "--key and --format exclude each other"),
         ("produce typed --rate 0", 2, "'0' is not a whole number, 1 to 10000000"),
-        ("produce typed --timestamp noon", 2, "--timestamp 'noon' is no time"),
+        ("produce typed --timestamp noon", 2, "--timestamp 'noon' is not a time"),
         ("produce typed --key-separator=", 2, "--key-separator is empty"),
         (r"produce typed --key-separator=\n", 2, "--key-separator cannot contain a newline"),
         (r"produce typed --key-separator=\q", 2, r"\q is unknown; known are \t tab"),

@@ -365,7 +365,7 @@ async def test_a_failed_disk_shows(tmp_path: Path) -> None:
     ("address", "code", "message"),
     [
         ("0.0.0.0:9464", 2, "loopback"),
-        ("127.0.0.1:{bind}", 2, "another port than that of bind"),
+        ("127.0.0.1:{bind}", 2, "a port other than that of bind"),
         ("127.0.0.1:{taken}", 1, "is in use by another process"),
     ],
 )

@@ -145,7 +145,7 @@ def test_a_wrong_withdrawn_or_revoked_key_is_refused(site):
         ("--keys-file {keys} --ca-file {ca} --bind 127.0.0.1:{port}", "cannot listen"),
         (
             "--keys-file {keys} --ca-file {ca} --https-cert-file {ca} --https-key-file {keys}",
-            "can not be used",
+            "cannot be used",
         ),
     ],
 )

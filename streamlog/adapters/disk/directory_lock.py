@@ -57,7 +57,7 @@ class DirectoryLock:
         """
         directory, file = self._descriptors
         if not os.path.samestat(self._root.stat(), os.fstat(directory)):
-            raise FileNotFoundError(errno.ENOENT, "another one is in its place", str(self._root))
+            raise FileNotFoundError(errno.ENOENT, "the directory was replaced", str(self._root))
         with suppress(FileNotFoundError):
             if os.path.samestat((self._root / LOCK_FILE).stat(), os.fstat(file)):
                 return
@@ -88,7 +88,7 @@ class DirectoryLock:
 
 def _taken(root: Path) -> BlockingIOError:
     holder = _holder(root)
-    message = f"another process has the data directory{holder and f' ({holder})'}"
+    message = f"another process is using the data directory{holder and f' ({holder})'}"
     return BlockingIOError(errno.EAGAIN, message, str(root))
 
 

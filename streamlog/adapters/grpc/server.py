@@ -156,7 +156,7 @@ async def listen(
         else:
             bound = server.add_secure_port(address, credentials)
     except RuntimeError as error:
-        raise OSError(errno.EADDRINUSE, "the address can not be bound", address) from error
+        raise OSError(errno.EADDRINUSE, "the address cannot be bound", address) from error
     await server.start()
     strays = StrayKafkaClients(name, AcceptedSockets(hosts, bound), kafka_addresses)
 

@@ -24,7 +24,7 @@ class HttpsCertificate:
         try:
             self._pair, self._current = tls.load_https(*self._files)
         except StreamlogError as error:
-            why = f"the HTTPS certificate can not be used: {error.message}"
+            why = f"the HTTPS certificate cannot be used: {error.message}"
             raise CommandFailed(why, EXIT_USAGE) from None
         self.context = self._current
         """The context to listen with. It switches each handshake to the current certificate."""

@@ -79,4 +79,4 @@ def _audit_file(path: str) -> AuditFile:
     try:
         return AuditFile(Path(path))
     except OSError as error:
-        raise unusable("audit.file", path, f"can not be written: {error.strerror}") from error
+        raise unusable("audit.file", path, f"cannot be written: {error.strerror}") from error

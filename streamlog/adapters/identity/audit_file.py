@@ -59,7 +59,7 @@ class AuditFile:
             self._waiting.put_nowait(event)
         except queue.Full:
             self._not_queued += 1
-            self._warn("events come faster than the file takes them")
+            self._warn("events arrive faster than they can be written")
 
     def close(self) -> None:
         """Write the queued events and stop. This blocks for at most STOP_TIMEOUT_S."""
@@ -68,7 +68,7 @@ class AuditFile:
         if self._thread.is_alive() or self._dropped > self._reported_in_file:
             self._not_queued += self._waiting.qsize()
             self._warned_s = -math.inf
-            self._warn("the node stops, and the file takes no lines")
+            self._warn("the node is stopping, and the file cannot be written")
 
     @property
     def _dropped(self) -> int:

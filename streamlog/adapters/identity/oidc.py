@@ -63,7 +63,7 @@ class OidcProvider:
         try:
             self._tls()
         except OSError as error:
-            why = f"can not be read as certificates in PEM: {error.strerror}"
+            why = f"cannot be read as certificates in PEM: {error.strerror}"
             raise unusable("oidc.ca.file", config.oidc_ca_file, why) from error
         self._verifier = JwtVerifier(config)
         self._failure = ""

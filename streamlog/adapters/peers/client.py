@@ -318,8 +318,8 @@ class PeerChannel:
                 )
             raise CallFailed(
                 StatusCode.UNAVAILABLE,
-                f"{self._address} answers, but not on port {endpoint.port}, where it takes the calls"
-                f" of nodes (peer.port): {reason}",
+                f"{self._address} answers, but its port for other nodes, {endpoint.port} (peer.port),"
+                f" cannot be reached: {reason}",
             ) from error
 
     async def _connect(self, endpoint: pb.PeerEndpointResponse, method: str) -> ClientConnection:

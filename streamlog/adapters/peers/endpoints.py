@@ -115,7 +115,9 @@ class Endpoints:
                 return answer
         for said in (each.message.removeprefix(f"{address}: ") for each in failures):
             if any(words in said.lower() for words in _BAD_CERTIFICATE):
-                reason = "the certificate of its bind is not for that host, or not of tls.ca.file"
+                reason = (
+                    "its certificate is not valid for that host, or not from a CA in tls.ca.file"
+                )
                 raise self.refused(address, f"{reason}: {said}")
         raise failures[0]
 

@@ -98,6 +98,6 @@ class PeerTrust:
         assert self.tls is not None
         self.check_member(verified.node_id)
         if time.time() * 1_000 > verified.expires_at_ms:
-            raise CertificateRefused("a certificate that it was made with has expired")
+            raise CertificateRefused("a certificate of the connection has expired")
         if not all(ca in self.tls.ca for ca in verified.ca.split(_PEM_BEGINNING)):
-            raise CertificateRefused("a CA was taken out of peer.ca.file since it was made")
+            raise CertificateRefused("a CA was removed from peer.ca.file after the handshake")

@@ -250,7 +250,7 @@ def load_peer_tls(config: NodeConfig) -> PeerTls:
     if node_id is None:
         raise files.unusable(
             "is not the certificate of a node, which has one URI streamlog:node:N among its subject"
-            " alternative names; `streamlog certs init` makes such"
+            " alternative names; `streamlog certs init` creates one"
         )
     server, client = files.context(ssl.PROTOCOL_TLS_SERVER), files.context(ssl.PROTOCOL_TLS_CLIENT)
     for context in (server, client):
@@ -274,7 +274,9 @@ def reason_of(error: OSError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         unknown_ca = error.verify_code in _UNKNOWN_CA
         return (
-            "the certificate is of a CA that is not trusted" if unknown_ca else error.verify_message
+            "the certificate is from a CA that is not trusted"
+            if unknown_ca
+            else error.verify_message
         )
     if isinstance(error, ssl.SSLError) and error.reason:
         return error.reason.lower().replace("_", " ")
@@ -332,7 +334,7 @@ class _Files:
             if cas:
                 context.load_verify_locations(cadata=_pem(cas).decode())
         except OSError as error:
-            what = f"does not go with the key in {self._key_file}"
+            what = f"does not match the key in {self._key_file}"
             if reason_of(error).endswith(("too small", "too weak")):
                 what = "is too weak for TLS"
             raise self._refused_by_ssl(what, error) from error

@@ -3,14 +3,14 @@
 from typing import Final
 
 MEANINGS: Final = {
-    "ca_file": "Certificates of the CAs that sign the nodes'; turns TLS on.",
-    "tls": "TLS with the CAs of the system.",
-    "cert_file": "The client's certificate, for a listener that asks for one.",
-    "key_file": "Its key.",
-    "user": "Who logs in with a password.",
-    "password_file": "Holds the password. Default: ask at the terminal.",
-    "mechanism": "Of the password: SCRAM-SHA-256 (default) or SCRAM-SHA-512.",
-    "token_file": "Holds an API key or a JWT.",
+    "ca_file": "Use TLS, and trust the CAs in this PEM file.",
+    "tls": "Use TLS, and trust the system's CAs.",
+    "cert_file": "The PEM file with the client certificate, for a listener with mutual TLS.",
+    "key_file": "The PEM file with the client certificate's private key.",
+    "user": "The user name for a login with a password.",
+    "password_file": "The file with the password. By default, the password is asked for.",
+    "mechanism": "The mechanism for a password login: SCRAM-SHA-256 (default) or SCRAM-SHA-512.",
+    "token_file": "The file with an API key or a JWT.",
 }
 """The help text of each option."""
 SECURITY_KEYS: Final = tuple(MEANINGS)

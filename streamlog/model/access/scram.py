@@ -92,7 +92,7 @@ class ScramServer:
         parts = _parse(_CLIENT_FIRST, client_first, "client-first")
         self._header, acts_as, self._transcript, name, self._client_nonce = parts
         if acts_as not in (None, name):
-            raise ScramFailed("a user can not act as another one")
+            raise ScramFailed("a user cannot act as another user")
         self.user = name.replace(b"=2C", b",").replace(b"=3D", b"=").decode(errors="replace")
         """The user name that the client claims. It is unverified until `final` returns."""
 

@@ -99,8 +99,8 @@ class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
     @property
     def allowed(self) -> str:
         return (
-            f"at most {CONTROLLERS_MAX} of id@host:port joined by commas,"
-            f" ids of 1 to {2**31 - 1} and addresses each once"
+            f"at most {CONTROLLERS_MAX} comma-separated id@host:port entries,"
+            f" with distinct addresses and distinct ids from 1 to {2**31 - 1}"
         )
 
     def parse(self, text: str) -> tuple[tuple[int, str], ...]:
@@ -162,8 +162,8 @@ class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
     @property
     def allowed(self) -> str:
         return (
-            f"at most {LISTENERS_MAX} of name=protocol@host:port or"
-            " name=protocol@host:port/advertised-host:port joined by commas; protocols:"
+            f"at most {LISTENERS_MAX} comma-separated entries of the form name=protocol@host:port or"
+            " name=protocol@host:port/advertised-host:port, with the protocols"
             f" {', '.join(PROTOCOLS)}"
         )
 
@@ -188,13 +188,11 @@ class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
             if not isinstance(each, ListenerConfig):
                 raise refusal(self.key, value, self.allowed)
             if not _LISTENER_NAME.fullmatch(each.name):
-                allowed = (
-                    "a name of at most 32 lower-case letters, digits and hyphens, a letter first"
-                )
+                allowed = "a name of at most 32 lower-case letters, digits and hyphens, starting with a letter"
                 raise refusal(self.key, each, allowed)
             if each.name in names:
                 raise refusal(
-                    self.key, each, f"a name once, and none of {', '.join(RESERVED_NAMES)}"
+                    self.key, each, f"a unique name other than {', '.join(RESERVED_NAMES)}"
                 )
             if each.protocol not in PROTOCOLS:
                 raise refusal(self.key, each, f"a protocol that is one of {', '.join(PROTOCOLS)}")

@@ -522,14 +522,14 @@ class NodeConfig:
         """Reject conflicting or unreachable addresses, and default `advertised` and `controllers`."""
         if self.peer_port and self.bind.endswith(f":{self.peer_port}"):
             raise refusal(
-                "peer.port", self.peer_port, f"another port than that of bind ({self.bind})"
+                "peer.port", self.peer_port, f"a port other than that of bind ({self.bind})"
             )
         for other, port in (("bind", port_of(self.bind)), ("peer.port", self.peer_port)):
             if port and self.operations_bind.endswith(f":{port}"):
                 raise refusal(
                     "operations.bind",
                     self.operations_bind,
-                    f"another port than that of {other} ({port})",
+                    f"a port other than that of {other} ({port})",
                 )
         self._check_listeners()
         if not self.advertised:
@@ -545,7 +545,7 @@ class NodeConfig:
             raise refusal(
                 "new.cluster",
                 "true",
-                f"only on a controller; node {self.node_id} is not of {listed}",
+                f"only on a controller, and node {self.node_id} is not among the controllers {listed}",
             )
 
     def _check_listeners(self) -> None:
@@ -558,7 +558,7 @@ class NodeConfig:
         for each in self.listeners:
             port = port_of(each.bind)
             if port and port in taken:
-                allowed = f"another port than that of {taken[port]} ({port})"
+                allowed = f"a port other than that of {taken[port]} ({port})"
                 raise refusal("listeners", each, allowed)
             taken[port] = each.name
             if is_unspecified(host_of(each.advertised)) or not port_of(each.advertised):

@@ -141,8 +141,9 @@ def _check_exposure(config: Settings) -> None:
             raise refusal(
                 "bind" if each.name == CLIENTS else "listeners",
                 each.bind,
-                f"{loopback} while the node lacks {', '.join(missing)}. Close it (`streamlog certs"
-                " init`, then certs.dir and admin.password.file), or set insecure to allow any other",
+                f"{loopback} while the node lacks {', '.join(missing)}. To secure it, run `streamlog"
+                " certs init` and set certs.dir and admin.password.file. To allow any address without"
+                " that, set insecure",
             )
     exposed = config["operations.bind"] and not is_loopback(host_of(config["operations.bind"]))
     if exposed and not (config["operations.tls"] or config["operations.insecure"]):

@@ -185,13 +185,13 @@ def test_pem_files(certs, how):
     [
         ('certs.dir = "."\naudit.file = "audit.log"', []),
         ('certs.dir = "none"', ["certs.dir: none is not a directory"]),
-        ('certs.dir = "."\ntls.key.file = "none"', ["tls.key.file: none can not be read"]),
+        ('certs.dir = "."\ntls.key.file = "none"', ["tls.key.file: none cannot be read"]),
         ('certs.dir = "."\ntls.ca.file = "peer.key"', ["tls.ca.file: peer.key holds no certif"]),
         ('certs.dir = "."\npeer.tls = "off"\npeer.key.file = "unused"', []),
         ('admin.password.file = "ca.crt"', ["ca.crt holds a secret and is open to all users"]),
         ('admin.password.file = "."', ["is not a regular file"]),
         ('audit.file = "none/audit.log"', ["the directory none does not exist"]),
-        ('node.id = 0\nadmin.password.file = "none"', ["node.id", "none can not be read"]),
+        ('node.id = 0\nadmin.password.file = "none"', ["node.id", "none cannot be read"]),
     ],
 )
 def test_config_check_reads_the_files_that_settings_name(saved, text, problems):

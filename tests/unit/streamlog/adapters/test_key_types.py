@@ -191,4 +191,4 @@ def test_a_short_rsa_key_is_refused_with_the_supported_types(monkeypatch):
     monkeypatch.setitem(KEYS, "short", "rsa:1024")
     certify(NODE, "short", CA)
     assert "key too small; the supported key types are RSA (2,048 bits or more)" in refusal()
-    assert "does not go with" not in refusal()
+    assert "does not match" not in refusal()

@@ -265,7 +265,7 @@ async def test_a_port_that_can_not_be_reached(caplog: pytest.LogCaptureFixture) 
             for _ in range(2):
                 failure = await failure_of(node.channel.stream(ECHO).receive())
                 assert failure.code is StatusCode.UNAVAILABLE
-                assert f"but not on port {port}" in failure.message
+                assert f"its port for other nodes, {port}" in failure.message
             assert node.network.unreachable_port == port
             node.listener.bound.CopyFrom(true)
             assert await node.works()

@@ -45,10 +45,10 @@ HOST = "127.0.0.1"
 WHO, ECHO = f"/{calls.SERVICE}/Who", f"/{calls.SERVICE}/Echo"
 MODES = ("off", "optional", "required")
 NO_NODES = {
-    "another cluster": "the certificate is of a CA that is not trusted",
+    "another cluster": "the certificate is from a CA that is not trusted",
     "expired": "certificate has expired",
-    "client": "the certificate is of a CA that is not trusted",
-    "listener": "the certificate is of a CA that is not trusted",
+    "client": "the certificate is from a CA that is not trusted",
+    "listener": "the certificate is from a CA that is not trusted",
     "no node id": "the certificate of 'commonName=somebody' has no URI streamlog:node:N",
 }
 """Certificates, with what the log says of each."""
@@ -297,7 +297,7 @@ async def test_no_fallback_after_a_refused_certificate(world: World, tmp_path: P
     two = await world.node(2, peer_tls="optional", bind_protocol="grpc")
     for _ in range(3):
         with pytest.raises(
-            CallFailed, match=r"peer\.ca\.file: the certificate is of a CA that is not trusted"
+            CallFailed, match=r"peer\.ca\.file: the certificate is from a CA that is not trusted"
         ):
             await one.call(two)
         with pytest.raises(CallFailed, match="its log says why"):
@@ -307,7 +307,9 @@ async def test_no_fallback_after_a_refused_certificate(world: World, tmp_path: P
 async def test_a_bind_that_can_not_be_verified_is_named(world: World) -> None:
     """Its certificate is for another host, or the caller has no CA yet."""
     for caller, node_id in ((await world.node(1), 3), (await world.node(1, certs_dir=""), 2)):
-        with pytest.raises(CallFailed, match=r"not for that host, or not of tls\.ca\.file"):
+        with pytest.raises(
+            CallFailed, match=r"not valid for that host, or not from a CA in tls\.ca\.file"
+        ):
             await caller.call(await world.node(node_id, peer_tls="optional"))
 
 
@@ -423,7 +425,7 @@ async def test_certificates_and_cas_change_without_a_restart(world: World) -> No
     directory.drop_old_cas(world.root)
     await one.reload()
     assert [await lives(each) for each in streams] == [False, False]
-    await world.logs("a CA was taken out", "peer_connection_ended")
+    await world.logs("a CA was removed", "peer_connection_ended")
     assert not await one.serves(old)
     assert (await one.call(two), await two.call(one)) == ("Node:1", "Node:2")
 

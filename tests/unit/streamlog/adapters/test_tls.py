@@ -41,13 +41,13 @@ def refusal(config: NodeConfig) -> str:
 @pytest.mark.parametrize(
     ("settings", "words"),
     [
-        ({"peer.key.file": "none"}, "peer.key.file: none can not be read: No such file"),
+        ({"peer.key.file": "none"}, "peer.key.file: none cannot be read: No such file"),
         ({"peer.ca.file": ".."}, "peer.ca.file: .. is not a regular file"),
         ({"tls.cert.file": "server.key", "tls.key.file": "server.crt"}, "are the two swapped?"),
-        ({"tls.key.file": "peer.key"}, "does not go with the key in peer.key: key values mismatch"),
+        ({"tls.key.file": "peer.key"}, "does not match the key in peer.key: key values mismatch"),
         (
             {"peer.ca.file": "ca.crt"},
-            "with the CAs of ca.crt: the certificate is of a CA that is not trusted",
+            "with the CAs of ca.crt: the certificate is from a CA that is not trusted",
         ),
         ({"tls.ca.file": "peer-ca.crt"}, "tls.cert.file: ./server.crt fails a handshake"),
         ({"tls.client.ca.file": "peer.key"}, "tls.client.ca.file: peer.key is not a certificate"),
@@ -69,7 +69,7 @@ def test_a_key_that_is_none(config: NodeConfig) -> None:
         serialization.BestAvailableEncryption(b"secret"),
     )
     for content, words in (
-        (Path("peer.key").read_bytes()[:90], "does not go with the key"),
+        (Path("peer.key").read_bytes()[:90], "does not match the key"),
         (b"", "is empty"),
         (b"\xff\x00", "is not a private key in PEM"),
         (encrypted, "without a passphrase"),

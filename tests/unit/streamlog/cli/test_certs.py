@@ -203,8 +203,8 @@ def test_show_tells_subject_and_names():
         (lambda: shutil.copytree(NODE, ROOT / "node-2"), "lacks the URI streamlog:node:2"),
         (lambda: (NODE / "peer.key").chmod(0o644), "chmod 600"),
         (lambda: (ROOT / "ca/ca.pem").chmod(0o644), "chmod 600"),
-        ((NODE / "peer.key").unlink, "can not read certs/node-1/peer.key"),
-        ((NODE / "peer.crt").unlink, "can not read certs/node-1/peer.crt"),
+        ((NODE / "peer.key").unlink, "cannot read certs/node-1/peer.key"),
+        ((NODE / "peer.crt").unlink, "cannot read certs/node-1/peer.crt"),
     ],
 )
 def test_show_tells_what_is_wrong(damage, words):

@@ -84,15 +84,15 @@ def test_every_form_of_a_range(text: str, expected: Range) -> None:
         ("end:start", "ends before it begins"),
         ("lastest", "start, end, an offset, -N (the last N records of each partition) or a time"),
         ("01/02/2026", "2026-01-31T12:00 (local time"),
-        ("-15min", "-15m, -2h or -1d12h (so long ago)"),
+        ("-15min", "-15m, -2h or -1d12h (that long ago)"),
         ("now", "or @now"),
-        ("@noon", "'@noon' is no time: -15m"),
-        ("@-3600", "is no time"),
-        ("@-1y", "is no time"),
-        ("@-", "is no time"),
-        ("@-999999999w", "is no time"),
-        ("@9999999999999999", "is no time"),
-        ("start:@", "'@' is no time"),
+        ("@noon", "'@noon' is not a time. Use -15m"),
+        ("@-3600", "is not a time"),
+        ("@-1y", "is not a time"),
+        ("@-", "is not a time"),
+        ("@-999999999w", "is not a time"),
+        ("@9999999999999999", "is not a time"),
+        ("start:@", "'@' is not a time"),
         ("200:100", "ends before it begins"),
         ("@-1h:@-2h", "ends before it begins"),
     ],
@@ -126,7 +126,7 @@ def test_times_without_a_zone_are_local(
     assert parse_time("--at", "@2026-01-31") == local - 12 * HOUR_MS
     assert parse_time("--at", "2026-01-31") == local - 12 * HOUR_MS
     for no_time in ("17", "start", "-3"):
-        with pytest.raises(CommandFailed, match=f"--at '{no_time}' is no time"):
+        with pytest.raises(CommandFailed, match=f"--at '{no_time}' is not a time"):
             parse_time("--at", no_time)
 
 

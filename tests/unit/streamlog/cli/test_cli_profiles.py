@@ -119,7 +119,7 @@ def test_a_link_to_a_missing_file_is_not_an_empty_file(tmp_path: Path) -> None:
     path = stored(tmp_path)
     path.unlink()
     path.symlink_to(tmp_path / "unmounted")
-    with pytest.raises(CommandFailed, match="can not read the file of profiles"):
+    with pytest.raises(CommandFailed, match="cannot read the file of profiles"):
         resolve_target(None, None, environment(tmp_path))
 
 

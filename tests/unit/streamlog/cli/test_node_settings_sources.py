@@ -276,9 +276,9 @@ def test_config_check(tmp_path: Path) -> None:
         (("--node-id", "one"), "node.id = 'one' is not allowed: a whole number"),
         (("--bind", "nowhere"), "bind = 'nowhere' is not allowed: host:port"),
         (("--bootstrap", "10.0.0.1:9092"), "to join a cluster, use --controllers 1@HOST:PORT"),
-        (("--bind", "0.0.0.0:9092"), "set insecure to allow any other"),
+        (("--bind", "0.0.0.0:9092"), "without that, set insecure"),
         (("--log-level", "loud"), "--log-level = 'loud' is not allowed: one of debug"),
-        (("--config", "/nowhere.toml"), "can not read the configuration /nowhere.toml"),
+        (("--config", "/nowhere.toml"), "cannot read the configuration /nowhere.toml"),
         (("--no-such-option", "1"), "No such option"),
     ],
 )

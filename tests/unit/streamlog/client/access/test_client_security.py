@@ -43,7 +43,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("given", "words"),
     [
-        ({"ca_file": "none"}, "ca_file .*none can not be read"),
+        ({"ca_file": "none"}, "ca_file .*none cannot be read"),
         ({"ca_file": "."}, "not a regular file"),
         ({"ca_file": "a.key"}, "no certificates"),
         ({"ca_file": "empty"}, "no certificates"),

@@ -240,7 +240,7 @@ def test_open_operations_address_needs_insecure(address: str) -> None:
 )
 def test_operations_need_a_port_of_their_own(settings: dict[str, str], other: str) -> None:
     """The port of another listener is refused by name before anything is bound."""
-    with pytest.raises(StreamlogError, match=f"another port than that of {other} "):
+    with pytest.raises(StreamlogError, match=f"a port other than that of {other} "):
         NodeConfig.from_text(settings)
 
 
@@ -260,28 +260,28 @@ def test_listeners_are_parsed_and_read_back() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("127.0.0.1:1", "at most 8 of name=protocol@host:port or"),
-        ("x=grpc@127.0.0.1:1/", "at most 8 of name=protocol@host:port or"),
-        (",".join(f"x{n}=grpc@127.0.0.1:{n}" for n in range(1, 10)), "at most 8 of"),
+        ("127.0.0.1:1", "entries of the form name=protocol@host:port or"),
+        ("x=grpc@127.0.0.1:1/", "entries of the form name=protocol@host:port or"),
+        (",".join(f"x{n}=grpc@127.0.0.1:{n}" for n in range(1, 10)), "at most 8 comma-separated"),
         (
             "Out side=grpc@127.0.0.1:1",
             "'Out side=grpc@127.0.0.1:1' is not allowed: a name of at most",
         ),
         (
             "x=grpc@127.0.0.1:1,x=grpc@127.0.0.1:2",
-            "'x=grpc@127.0.0.1:2' is not allowed: a name once",
+            "'x=grpc@127.0.0.1:2' is not allowed: a unique name",
         ),
-        ("clients=grpc@127.0.0.1:1", "none of clients, nodes, local"),
+        ("clients=grpc@127.0.0.1:1", "other than clients, nodes, local"),
         (
             "x=amqp@127.0.0.1:1",
             "'x=amqp@127.0.0.1:1' is not allowed: a protocol that is one of grpc",
         ),
         ("x=grpc@127.0.0.1", "host:port with a port of 0 to 65535, not '127.0.0.1'"),
         ("x=grpc@127.0.0.1:1/there", "host:port with a port of 0 to 65535, not 'there'"),
-        ("x=grpc@127.0.0.1:9092", "another port than that of bind (9092)"),
-        ("x=grpc@127.0.0.1:9093", "another port than that of peer.port (9093)"),
-        ("x=grpc@127.0.0.1:9094", "another port than that of operations.bind (9094)"),
-        ("x=grpc@127.0.0.1:1,y=grpc@127.0.0.1:1", "another port than that of x (1)"),
+        ("x=grpc@127.0.0.1:9092", "a port other than that of bind (9092)"),
+        ("x=grpc@127.0.0.1:9093", "a port other than that of peer.port (9093)"),
+        ("x=grpc@127.0.0.1:9094", "a port other than that of operations.bind (9094)"),
+        ("x=grpc@127.0.0.1:1,y=grpc@127.0.0.1:1", "a port other than that of x (1)"),
         ("x=grpc@127.0.0.1:0", "an advertised address that clients can reach"),
         ("x=grpc@10.0.0.1:1", "a loopback address"),
     ],
